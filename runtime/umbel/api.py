@@ -446,7 +446,11 @@ def _path(out: str | Path | None, job: FederatedJob) -> Path:
 
 
 def check_not_importing(function: str) -> None:
-    """Raises CliError while a job imports the client's module, since that import would start another job."""
+    """Refuses a call that is made while a job imports the client's module, since it would start another job.
+
+    Raises:
+        CliError: A job is importing the module.
+    """
     if importing.get():
         words = "is called while a job imports this module; put the call below `if __name__ == '__main__':`"
         raise CliError(f"{function}: {words}")

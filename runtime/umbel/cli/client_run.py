@@ -50,7 +50,8 @@ Connect = Callable[[], Awaitable[Connection]]
 class ClientOptions(NamedTuple):
     """The options of `umbel client` that say how the client runs.
 
-    ``rank_host``: the address at which the other ranks reach the first; empty: the name of its host.
+    Attributes:
+        rank_host: The address at which the other ranks reach the first rank. If empty, its host name is used.
     """
 
     place: Place

@@ -38,8 +38,13 @@ def render_plan(
     try_restart: bool = False,
     ranks: int = 0,
 ) -> str:
-    """Returns the text. It is valid YAML, and can be saved and run. ``link``, ``ranks``: as in `estimate`.
-    ``text``: the manifest, if an option has changed it."""
+    """Returns the output of a dry run. It is valid YAML, and can be saved and run.
+
+    Args:
+        link: The bytes per second between a silo and the server.
+        text: The manifest's content, if an option has changed it.
+        ranks: The number of ranks in each silo, or 0 for the largest number that the manifest requests.
+    """
     given = document(path) if text is None else yaml.safe_load(text)
     resolved = job.model_dump(mode="json", by_alias=True)
     lines = [*annotate(resolved, given)]

@@ -21,7 +21,11 @@ def check_state(folder: Path) -> None:
 
 
 def check_identity(folder: Path) -> None:
-    """Raises CliError if a file of the certificate is missing."""
+    """Checks that the folder has all files of a TLS identity.
+
+    Raises:
+        CliError: A file is missing or unreadable.
+    """
     for name in IDENTITY:
         if not os.access(folder / name, os.R_OK):
             raise CliError(f"--tls {folder}: {name} cannot be read; the folder must contain {', '.join(IDENTITY)}")

@@ -17,7 +17,11 @@ OUT = ("-o", "--out", "--output")  # where a command writes
 
 
 class Manifest(click.Path):
-    """The path of a manifest. A folder stands for its job.yaml. ``of_runs``: it may be a run's directory."""
+    """The path of a manifest. A folder stands for its job.yaml.
+
+    Args:
+        of_runs: Whether the directory of a run is accepted too.
+    """
 
     def __init__(self, *, exists: bool = False, of_runs: bool = True) -> None:
         super().__init__(path_type=Path, exists=exists)

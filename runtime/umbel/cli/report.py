@@ -60,7 +60,11 @@ def report_command(directory: Path, energy: Path | None, out: Path | None, folde
 
 
 def _read_comparison(directory: Path) -> compare_page.ComparisonTables:
-    """Raises CliError."""
+    """Reads the tables that `umbel compare` has written to the directory.
+
+    Raises:
+        CliError: The file is missing or unreadable.
+    """
     try:
         return compare_page.ComparisonTables(**json.loads((directory / compare_page.TABLES).read_bytes()))
     except (OSError, ValueError, TypeError):

@@ -188,8 +188,14 @@ def _resume(
 
 
 def _check_gain(run: RunDirectory, job: FederatedJob, result: RunResult, earlier: dict[str, Any]) -> None:
-    """Raises CliError if a script's run has ended again without a new round. Only the script knows whether its loop had
-    ended just at the cap, or has another length now, so that cannot be refused in advance."""
+    """Checks that extending a script's run has added a round, and undoes the extension otherwise.
+
+    This cannot be checked in advance. Only the script knows whether its loop ended exactly at the round limit, or has
+    another length now.
+
+    Raises:
+        CliError: The run has ended again without a new round.
+    """
     from umbel.runner.extending import LONGER, take_back
 
     if result.outcome in ("Complete", "Failed") and result.status and result.status.round == earlier["committed"]:
@@ -228,7 +234,11 @@ def _reopen(
 
 
 def _supervise(run: RunDirectory, job: FederatedJob, debugged: str, port: int, quiet: bool) -> RunResult:
-    """``debugged``: the silo that runs in the terminal; empty if there is none."""
+    """Runs the job to its end, and shows its progress.
+
+    Args:
+        debugged: The silo that runs in the terminal, or empty for none.
+    """
     if not quiet:
         for line in describe_run(run, job), *opening_lines(run, job, debugged):
             click.echo(line)

@@ -49,8 +49,12 @@ def describe_run(run: RunDirectory, job: FederatedJob) -> str:
 def choose_presenter(
     job: FederatedJob, *, quiet: bool, told: tuple[int, int] = NOTHING, live: bool = True
 ) -> Presenter:
-    """Returns what shows the progress. ``told``: as in `PlainPresenter`. ``live``: no other process writes to the
-    terminal."""
+    """Returns the presenter that shows the job's progress.
+
+    Args:
+        told: The round and attempt that were shown last before the run was resumed.
+        live: Whether the display may be redrawn, because no other process writes to the terminal.
+    """
     if quiet:
         return QuietPresenter()
     if job.spec.app.program:
@@ -93,8 +97,11 @@ def print_outcome(run: RunDirectory, job: FederatedJob, result: RunResult, writt
 
 
 def _ending(result: RunResult, with_silos: list[records.Record]) -> str:
-    """Returns the number of rounds and the metrics of the final model, as in ``: 20 rounds, accuracy 0.95, loss
-    0.21``. ``with_silos``: the history with results by silo, which the status leaves out."""
+    """Returns the number of rounds and the final metrics, as in ``: 20 rounds, accuracy 0.95, loss 0.21``.
+
+    Args:
+        with_silos: The history including the results by silo, which the status leaves out.
+    """
     if result.status is None:
         return ""
     return f": {measured(result.status.round, with_silos or result.status.history)}"

@@ -52,7 +52,11 @@ def given_settings(options: dict[str, Any]) -> dict[str, Any]:
 
 
 def chosen_machines(workers: int, engine: str | None) -> Machines:
-    """Raises UsageError."""
+    """Returns the machines that ``--workers`` and ``--engine`` select.
+
+    Raises:
+        click.UsageError: The engine is invalid.
+    """
     from umbel.simulation.executors.machines import chosen
 
     try:

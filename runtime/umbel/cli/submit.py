@@ -117,7 +117,11 @@ def submit_command(
 
 
 def _refuse_options(why: str, *names: str) -> None:
-    """Raises UsageError if the command line has one of these parameters, which would have no effect."""
+    """Refuses the named parameters, which would have no effect.
+
+    Raises:
+        click.UsageError: The command line has one of the parameters.
+    """
     ctx = click.get_current_context()
     given = [
         parameter.opts[-1] if isinstance(parameter, click.Option) else parameter.human_readable_name

@@ -63,7 +63,11 @@ def table_command(path: Path, job: Path | None, settings: Path | None, rows: int
 
 
 def _opened(path: Path, job: Path, settings: TableSettings) -> Table:
-    """Raises CliError with all faults of the file."""
+    """Opens the table with the columns that the job's analysis declares.
+
+    Raises:
+        CliError: The table does not fit the analysis. The message lists all faults of the file.
+    """
     try:
         from umbel.analytics.table_faults import checked_table
     except ImportError as error:

@@ -168,11 +168,16 @@ class CheckedClient(Caller):
         *,
         stores_later: bool = False,
     ) -> Result:
-        """Trains or evaluates. Never raises an exception of the user's code, but OSError for the silo's own disk.
+        """Trains or evaluates. No exception of the user's code is propagated.
 
-        ``stopped`` tells whether the call has to return soon. ``dropped`` tells whether nobody wants its result any
-        more; then nothing is stored. ``stores_later``: a reply with a receipt must not count before `store` has
-        returned it.
+        Args:
+            stopped: Returns whether the call has to return soon.
+            dropped: Returns whether the result is no longer wanted. In that case nothing is stored.
+            stores_later: Whether the caller calls `store` itself. A reply with a receipt must then not count before
+                `store` has returned it.
+
+        Raises:
+            OSError: The silo's own disk has failed.
         """
         self._unstored = None
         self._remove_old_checkpoints(task)
@@ -217,7 +222,7 @@ class CheckedClient(Caller):
         return reply
 
     def _decline_if_full(self, task: TaskRequest, error: OSError) -> DeclinedReply:
-        """Raises any other error of the disk again, since a new mount may cure it."""
+        """Declines the task if the disk is full. Re-raises any other disk error, since a new mount may fix it."""
         if error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG):
             raise error
         text = f"the state could not be written to {self._info.state} ({error.strerror}); make room there"

@@ -15,11 +15,16 @@ TO_EVALUATE = "or to only evaluate, give every silo role: Evaluate and set spec.
 
 
 def check_evaluation_code(app: Client, job: Mapping[str, Any] | None) -> None:
-    """Raises Unsuitable if a client without `fit`, or a script that calls only `report`, cannot run in the job.
+    """Checks that code which only evaluates can run in the job.
+
+    Such code is a client without `fit`, or a script that calls only `report`.
 
     Args:
         app: The job's code. A script is checked once it has run on the sample.
         job: The ``evaluation_job`` of `umbel.server.initial_model.training_of`, which is None for a training job.
+
+    Raises:
+        Unsuitable: The code does not fit the job.
     """
     if isinstance(app, EvaluationClient):
         if job is None:

@@ -58,10 +58,15 @@ class JobRefused(UmbelError):
 class InitialModel(NamedTuple):
     """The model that the client's `initial` has returned, sorted by the kind of tensor.
 
-    ``arrays``: all arrays but the frozen ones, of which ``frozen`` has the digests and ``frozen_bytes`` the size.
-    ``aliases``: for each name of a tied tensor that is left out, the name that stands for it. ``private``: all names of
-    the private tensors. ``specs``: the type and the shape of each shared or frozen tensor. ``tied``: the groups of
-    names for one such tensor. ``settings``: as in `Tensors`.
+    Attributes:
+        arrays: All arrays that are not frozen.
+        frozen: The digest of each frozen array.
+        frozen_bytes: The total size of the frozen arrays.
+        aliases: For each omitted name of a tied tensor, the name that is used instead.
+        private: All names of the private tensors.
+        specs: The type and shape of each shared or frozen tensor.
+        tied: The groups of names that refer to the same shared or frozen tensor.
+        settings: See `Tensors`.
     """
 
     arrays: dict[str, Array]
@@ -88,11 +93,15 @@ def make(
     views: bool = False,
     values: bool = True,
 ) -> InitialModel:
-    """Calls the client's `initial`. Frozen weights that match ``local`` become private parameters.
+    """Calls the client's `initial`, and sorts the tensors that it returns. Its exceptions are propagated.
 
-    ``views``: the client will not train, so the arrays may be its own memory. Without ``values``, they may hold
-    anything.
-    Raises InitialError, and whatever `initial` raises.
+    Args:
+        local: The patterns of private parameters. Frozen weights that match become private parameters too.
+        views: Whether the arrays may be views of the client's memory, because the client will not train.
+        values: Whether the values are needed. If not, the arrays may hold anything.
+
+    Raises:
+        InitialError: The returned model is invalid.
     """
     patterns = list(local)
     returned = call_initial(app, seed, config, patterns, views=views, values=values)
@@ -149,10 +158,14 @@ def converted(app: Client, files: Sequence[Path]) -> tuple[dict[str, Array] | No
 def check_job(
     app: Client, training: Mapping[str, Any], seed: int, config: Mapping[str, Any], local: Sequence[str], *, made: bool
 ) -> None:
-    """Raises JobRefused if an adapter could not train in this job. A silo would learn the strategy only in round 1.
+    """Checks before the job starts that an adapter can train in it. A silo learns the strategy only in round 1.
 
-    ``training`` has fields of a round's context, ``zeros`` for `Adapter.check_model`, and ``evaluates_initial``.
-    ``made``: this call follows `make`, so the model is checked too.
+    Args:
+        training: Fields of a round's context, plus ``zeros`` for `Adapter.check_model`, and ``evaluates_initial``.
+        made: Whether `make` was called before, so that the model is checked too.
+
+    Raises:
+        JobRefused: The adapter cannot train in this job.
     """
     fields = dict(training)
     try:
@@ -215,7 +228,14 @@ def _check_memory(returned: Mapping[str, Any], private: frozenset[str]) -> None:
 
 
 def check_private(made: InitialModel, shared: Iterable[str]) -> None:
-    """Raises InitialError if the job's model, whose names are ``shared``, has a private tensor under another name."""
+    """Checks that the job's model does not contain a private tensor under another name.
+
+    Args:
+        shared: The names in the job's model.
+
+    Raises:
+        InitialError: One of these names is tied to a private tensor.
+    """
     for name in shared:
         if name in made.private and name in made.aliases:
             raise InitialError(f"spec.model.localParameters: {name!r} is tied to a private tensor; add it")

@@ -195,7 +195,11 @@ def _import(name: str) -> ModuleType:
 
 
 def _check_not_hidden(module: ModuleType, paths: Iterable[str]) -> None:
-    """Raises LoadError if the client's file was not imported, because another module has the same name."""
+    """Checks that no other module of the same name was imported in place of the client's file.
+
+    Raises:
+        LoadError: Another module shadows the file.
+    """
     for file in (Path(path) / f"{module.__name__}.py" for path in paths):
         if file.exists() and not (module.__file__ and file.samefile(module.__file__)):
             raise LoadError(f"spec.app.client: {file}: another module is called {module.__name__} too; rename the file")

@@ -141,8 +141,14 @@ class BoundedNoiseTerms(NoiseTerms):
 
 @dataclass(frozen=True)
 class ComparisonTerms:
-    """The settings of spec.results.compareWith. ``directions``: `Metric.direction`, by metric. ``rounds``, ``initial``:
-    what a trial must have had besides the other terms; 0 and "" if no baseline needs trials."""
+    """The settings of spec.results.compareWith.
+
+    Attributes:
+        directions: The `Metric.direction` of each metric.
+        rounds: The number of rounds that a trial must have had, besides the other terms. It is 0 if no baseline needs
+            trials.
+        initial: The initial model that a trial must have had. It is empty if no baseline needs trials.
+    """
 
     baselines: Sequence[str]
     directions: Mapping[str, int]
@@ -263,7 +269,11 @@ class JobTerms:
 
     @classmethod
     def from_text(cls, text: str) -> JobTerms:
-        """Raises ValueError, also for terms of a later version: a field that is ignored would not be enforced."""
+        """Parses terms from JSON.
+
+        Raises:
+            ValueError: The text is invalid, or comes from a later version. An ignored field would not be enforced.
+        """
         try:
             fields = dict(json.loads(text))
             if fields.get("comparison") is not None:
@@ -379,13 +389,18 @@ def noise_of(job: FederatedJob) -> NoiseTerms | None:
 class PrivacyFile:
     """The content of ``umbel client --privacy``.
 
-    ``peers``: the fingerprint of each other silo's agent by the silo's name; None: the hub's CA vouches for them.
-    ``endorsement``: see `umbel.privacy.endorsement`. ``ledger_order``: an order at which the client has to keep the
-    job's allowance too, for the ledger's debit to hold. ``table``: how the data set's table is read, and which of its
-    columns are on offer. ``declared_loss``: DP-SGD has to run in Umbel's own loop. ``undebited``: the
-    ledger has not debited the job yet, so the client may only do its preflight until the file is replaced.
-    ``trials``, ``best_trials``: the values for Alone and for BestAlone of the shared trials that fit the job if its
-    data are theirs, the latest first.
+    Attributes:
+        peers: The fingerprint of each other silo's agent, by silo name. If None, the hub's CA vouches for the peers.
+        endorsement: See `umbel.privacy.endorsement`.
+        ledger_order: A Rényi order at which the client must also stay within the job's allowance, so that the ledger's
+            debit is valid.
+        table: How the dataset's table is read, and which of its columns are offered.
+        declared_loss: Whether DP-SGD has to run in Umbel's own loop.
+        undebited: Whether the ledger has yet to debit the job. The client may then only run its preflight, until the
+            file is replaced.
+        trials: The values for the baseline Alone, the latest first. They come from the shared trials that fit the job,
+            provided that the job has the trial's data.
+        best_trials: The same for the baseline BestAlone.
     """
 
     terms: JobTerms
@@ -411,7 +426,11 @@ class PrivacyFile:
 
     @classmethod
     def from_text(cls, text: str) -> PrivacyFile:
-        """Raises ValueError."""
+        """Parses a privacy file from JSON.
+
+        Raises:
+            ValueError: The text is not a privacy file.
+        """
         try:
             fields = dict(json.loads(text))
             for name in ("trials", "best_trials"):

@@ -41,7 +41,12 @@ class QuestionLog:
         self._count: int | None = None
 
     def admit(self, job: str, name: str, payload: bytes) -> None:
-        """Raises Refusal if the job has asked too many, and DiskFault."""
+        """Logs a question, and counts it against the job's limit.
+
+        Raises:
+            Refusal: The job has asked too many questions.
+            DiskFault: The log cannot be written.
+        """
         when = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
         digest = hashlib.sha256(payload).hexdigest()
         line = {"time": when, "job": job, "question": name, "payloadBytes": len(payload), "payloadSha256": digest}

@@ -24,7 +24,11 @@ from umbel.tables.table import Table
 
 
 def try_analysis(request: TrialRequest) -> TriedAnalysis:
-    """Raises UmbelError."""
+    """Runs the analysis on one silo's table, and returns its result or the table's faults.
+
+    Raises:
+        UmbelError: The trial cannot be run.
+    """
     spec = parse(request.manifest).spec
     assert spec.analysis is not None
     dataset = next(silo.dataset for silo in spec.silos if silo.name == request.silo)

@@ -20,14 +20,22 @@ def reads_paths(job: FederatedJob) -> bool:
 
 
 def check_read(job: FederatedJob, option: str = "--data") -> None:
-    """Raises CliError if the job would ignore the paths of this option."""
+    """Checks that the job reads the paths given by this option.
+
+    Raises:
+        CliError: The job would ignore the paths.
+    """
     if not reads_paths(job):
         fault = f"{job.spec.app.script} would never get these paths, since spec.app.args has no {DATA}"
         raise CliError(f'{option}: {fault}; add it where the script takes its data, as in args: [--data, "{DATA}"]')
 
 
 def check_complete(job: FederatedJob, paths: Collection[str], option: str = "--data {}=PATH") -> None:
-    """Raises CliError if an analysis or a script lacks the path of a dataset."""
+    """Checks that an analysis, or a script that reads data, has a path for every dataset.
+
+    Raises:
+        CliError: A path is missing.
+    """
     missing = sorted({silo.dataset for silo in job.spec.silos} - set(paths))
     if not missing:
         return
@@ -39,7 +47,11 @@ def check_complete(job: FederatedJob, paths: Collection[str], option: str = "--d
 
 
 def check_sample(job: FederatedJob, folder: Path) -> None:
-    """Raises CliError if the server will need a sample that is not in the job's folder."""
+    """Checks that the job's folder has spec.app.sample, if the server will need it.
+
+    Raises:
+        CliError: The sample is missing.
+    """
     sample = job.spec.app.sample
     if sample and job.spec.model.initial.from_ == "App" and not (folder / sample).exists():
         remedy = "save a few public or made-up rows there, in the form of the silos' data"

@@ -99,10 +99,14 @@ class RunDirectory:
         tables: Mapping[str, dict[str, Any]] | None = None,
         ranks: int = 1,
     ) -> Self:
-        """Make the directory for a new run. Raises CliError if ``path`` is not empty or cannot be made, and JobError
-        for an invalid energy.yaml beside the manifest.
+        """Creates the directory for a new run.
 
-        ``text``: the manifest, if it is not on disk or may have changed there. Without it, the file is read.
+        Args:
+            text: The manifest's content, if it is not on disk or may have changed there. By default the file is read.
+
+        Raises:
+            CliError: ``path`` is not empty, or cannot be created.
+            JobError: The energy.yaml beside the manifest is invalid.
         """
         assumptions = manifest.parent / energy.FILE
         energy.read_for_run(assumptions)

@@ -65,7 +65,7 @@ def in_this_thread(make: Callable[[], Supervisor]) -> RunResult:
 
 
 def opening_lines(run: RunDirectory, job: FederatedJob, debugged: str = "") -> list[str]:
-    """Says what each silo reads, and where the output of the user's code goes."""
+    """Returns lines that say what each silo reads, and where the output of the user's code goes."""
     lines = datasets.lines(job, run.facts.data, run.facts.remote)
     local = [silo.name for silo in job.spec.silos if silo.name not in run.facts.remote]
     if local and not debugged and not job.spec.app.program:
@@ -82,10 +82,11 @@ def run_job(
     port: int = 0,
     supervise: Callable[[Callable[[], Supervisor]], RunResult] = in_this_thread,
 ) -> RunResult:
-    """Start server and clients, and wait for the end.
+    """Starts the server and the clients, and waits for the job to end.
 
-    ``debugged``: the silo that runs in the terminal; empty if there is none. ``supervise`` runs the supervisor that it
-    makes in an event loop.
+    Args:
+        debugged: The silo that runs in the terminal, or empty for none.
+        supervise: Gets a function that creates the supervisor, and calls it and runs the supervisor in an event loop.
     """
     silos: Mapping[str, str] = {silo.name: silo.dataset for silo in job.spec.silos or ()}
     identities = Identities(run, job.metadata.namespace, job.metadata.name, list(silos))
@@ -158,7 +159,7 @@ def _train_alone(run: RunDirectory, job: FederatedJob, presenter: Presenter) -> 
 
 
 def _write_privacy_files(run: RunDirectory, job: FederatedJob, trials: Mapping[str, TrialMetrics]) -> None:
-    """Writes each silo's approval of the job. A local run needs no other, since one user owns all its silos."""
+    """Writes each silo's approval of the job. Nobody is asked, since one user owns all silos of a local run."""
     terms = JobTerms.of(job)
     for silo in job.spec.silos:
         asked = terms.program or terms.preparing_silos
@@ -170,12 +171,12 @@ def _write_privacy_files(run: RunDirectory, job: FederatedJob, trials: Mapping[s
 
 
 def last_round(run: RunDirectory) -> tuple[int, int]:
-    """Returns round and attempt of the last one in the history."""
+    """Returns the round and attempt of the latest record in the history."""
     return max(((r.round, r.attempt) for r in records.read(run.history)), default=NOTHING)
 
 
 def write_results(run: RunDirectory, result: RunResult) -> RunOutputs:
-    """Copy the models into the run's directory, and write the report. A run that was stopped can still be resumed."""
+    """Copies the models into the run's directory, and writes the report. A stopped run can still be resumed."""
     stopped = result.outcome == "Stopped"
     if result.outcome == "Misconfigured":
         run.facts.outcome = "Failed"
@@ -197,7 +198,7 @@ def write_results(run: RunDirectory, result: RunResult) -> RunOutputs:
 
 
 def _copy_model(run: RunDirectory, status: Status | None) -> bool:
-    """Copy the final model to DIR/model.safetensors. Returns False if no round was committed."""
+    """Copies the final model to DIR/model.safetensors. Returns False if no round was committed."""
     if run.facts.outcome != "Complete" and not any(record.committed for record in records.read(run.history)):
         return False
     told = [Path(status.model)] if status and status.model else []
@@ -210,7 +211,7 @@ def _copy_model(run: RunDirectory, status: Status | None) -> bool:
 
 
 def _copy_best(run: RunDirectory, status: Status | None) -> str:
-    """Copy the best model to DIR/best.safetensors. Returns its round and metric; empty if none was kept."""
+    """Copies the best model to DIR/best.safetensors. Returns its round and metric, or "" if none was kept."""
     best = status.best if status else {}
     if not best or not Path(best["path"]).is_file():
         return ""

@@ -16,7 +16,12 @@ from umbel.runner.directory import RunDirectory
 
 
 def write_model_records(run: RunDirectory, rounds: dict[Path, int], origin: Origin | None = None) -> None:
-    """``rounds``: the round of each model's file. ``origin``: by default the one that the run's server has left."""
+    """Writes the provenance record beside each model file.
+
+    Args:
+        rounds: The round of each model, by its file.
+        origin: The default is the origin that the run's server has stored.
+    """
     origin = origin or read_origin(run.server_state)
     if origin is not None:
         # The supervisor may have ended the job without its server.

@@ -23,9 +23,13 @@ from umbel.simulation.settings import SimulationPlan
 def prepared(
     plan: SimulationPlan, state: Path, source: str, note: Callable[[str], None], *, alone: bool = False
 ) -> SimulationPlan:
-    """Returns the plan with the preparation's result. A simulation that is resumed finds it in ``state``.
+    """Returns the plan with the preparation's result. A resumed simulation finds that result in ``state``.
 
-    ``alone``: it is a silo's trial. Raises CliError, LoadError, InitialModelError or ModelUriError.
+    Args:
+        alone: Whether this is one silo's trial.
+
+    Raises:
+        CliError, LoadError, InitialModelError, ModelUriError: The preparation has failed.
     """
     if plan.job.spec.prepare is None:
         return plan

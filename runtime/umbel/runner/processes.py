@@ -81,9 +81,10 @@ class CommandLines:
 
 
 def environment(first_gpu: int | None = 0) -> dict[str, str]:
-    """Returns the environment of the processes.
+    """Returns the environment of a run's process.
 
-    ``first_gpu``: as for `share_gpus`; None for a silo that has this machine for itself.
+    Args:
+        first_gpu: See `share_gpus`. It is None for a silo that has this machine to itself.
     """
     inherited = variables.for_children(has_machine=first_gpu is None) | {workdir.SOURCE: os.getcwd()}
     return inherited if first_gpu is None else share_gpus(inherited, first_gpu)
@@ -92,11 +93,15 @@ def environment(first_gpu: int | None = 0) -> dict[str, str]:
 async def start(
     arguments: Sequence[str], log: Path | None, debugging: bool, servers: ForkServers, first_gpu: int | None = 0
 ) -> Spawned:
-    """Start an `umbel` command that appends its output to ``log``.
+    """Starts an `umbel` command.
 
-    It has a process group of its own. Ctrl-C at the terminal reaches only the supervisor, which then ends all processes
-    in order. With ``log`` None, the command uses this terminal, and stays in this group, since others cannot read from
-    it. ``debugging``: another process has the terminal, and `breakpoint()` does nothing in this one.
+    The command gets its own process group. So Ctrl-C at the terminal reaches only the supervisor, which then ends all
+    processes in order.
+
+    Args:
+        log: The file to which the output is appended. If None, the command uses this terminal. It then stays in this
+            process group, since other groups cannot read from the terminal.
+        debugging: Whether another process has the terminal, so that `breakpoint()` must do nothing in the new process.
     """
     if log is None:
         return await spawn(Command(MODULE, arguments, environment(first_gpu)), None)

@@ -29,8 +29,15 @@ BY_CLASS = "as the class of the strategy needs"
 
 
 def write_report(run: RunDirectory, out: Path | None = None, energy: Path | None = None) -> Path:
-    """Returns the path of the report. ``energy``: file with the assumptions, if not the run's. Raises CliError if the
-    report cannot be written, and JobError for invalid assumptions."""
+    """Writes the run's report, and returns its path.
+
+    Args:
+        energy: A file with energy assumptions, to use instead of the run's own.
+
+    Raises:
+        CliError: The report cannot be written.
+        JobError: The assumptions are invalid.
+    """
     job = load(run.job)
     if job.spec.app.program:
         return program_results.write_page(run, job, out or run.report)

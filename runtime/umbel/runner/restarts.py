@@ -76,7 +76,11 @@ def without_silos(reason: str) -> str:
 
 
 def shortfall(silos: int, failed: Mapping[str, str], quorum: int) -> str | None:
-    """Returns why the job cannot go on without the failed silos; None if it can. ``failed``: reason for each."""
+    """Returns why the job cannot go on without the failed silos, or None if it can.
+
+    Args:
+        failed: The reason for each failure, by silo.
+    """
     live = silos - len(failed)
     if live >= quorum:
         return None

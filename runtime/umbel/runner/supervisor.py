@@ -353,14 +353,20 @@ class Supervisor:
 
 @contextlib.contextmanager
 def reserved_port(port: int) -> Iterator[int]:
-    """Reserve a port of 127.0.0.1 during the block, and yield it. ``port``: 0 for any free one. Raises OSError.
+    """Reserves a port of 127.0.0.1 during the block, and yields it.
+
+    The clients know only this port. While no server listens, the kernel could give an unreserved port to any outgoing
+    connection, even to a client that tries to connect.
 
     A socket is bound to the port and never listens. On Linux a server can still open the port with SO_REUSEADDR, and
-    the kernel does not give it to others. On other systems the server could not open it, so that nothing is reserved
+    the kernel does not give it to others. On other systems the server could not open the port, so nothing is reserved
     there.
 
-    The clients know only this port. While no server listens, the kernel could otherwise give it to any outgoing
-    connection, even to a client that tries to connect.
+    Args:
+        port: The port, or 0 for any free port.
+
+    Raises:
+        OSError: The port cannot be bound.
     """
     if sys.platform != "linux":
         yield port

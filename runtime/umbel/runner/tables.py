@@ -69,7 +69,11 @@ def checked(tables: Tables, option: str) -> Tables:
 
 
 def _offering(job: FederatedJob, tables: Tables) -> Tables:
-    """Raises CliError if the analysis declares a column that is not on offer, as a silo's agent would."""
+    """Checks that the tables offer every column of the analysis, as a silo's agent would, and returns the tables.
+
+    Raises:
+        CliError: A declared column is not offered.
+    """
     if tables:
         analysis = job.spec.analysis_json()
         if analysis:

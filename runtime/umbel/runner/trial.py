@@ -70,7 +70,11 @@ def _with_initial_file_in(folder: Path | None, model: Model) -> Model:
 
 
 def run_trial(request: TrialRequest) -> list[Evaluation]:
-    """Raises UmbelError."""
+    """Trains the silo alone, and returns its evaluations.
+
+    Raises:
+        UmbelError: The trial has failed.
+    """
     state = Path(request.state)
     os.environ.update(variables.from_files(request.secret_env))
     at_start = start_digest(request.data) if request.keeps else None
@@ -106,7 +110,11 @@ def _try_first_round(app: Client, plan: SimulationPlan, state: Path) -> AloneTra
 
 
 def _keep(request: TrialRequest, training: AloneTraining, digest: DataDigest) -> TrialFacts:
-    """Writes the model. ``digest``: that of the data at the start. A full disk does not cost the metrics as well."""
+    """Writes the trial's model, and returns the trial's facts. If the disk is full, the metrics are still returned.
+
+    Args:
+        digest: The digest of the data at the start of the trial.
+    """
     if digest_dataset(request.data) != digest:
         digest = DataDigest(None, none_because="the data have changed during the trial")
     facts = TrialFacts(replace(training.last, data=digest.value or ""), digest.none_because, extremes=training.extremes)

@@ -9,10 +9,13 @@ from umbel.common.threads import ONE_THREAD
 
 
 def for_children(*, has_machine: bool = False) -> dict[str, str]:
-    """Returns this process's environment with those variables.
+    """Returns this process's environment, plus the variables that a run's processes need.
 
-    The processes share the machine's cores, so that more threads in each would only wait for one another.
-    ``has_machine``: the process is the only silo here, so the user's own numbers of threads count.
+    Each process gets one thread. The processes share the machine's cores, so more threads would only wait for each
+    other.
+
+    Args:
+        has_machine: Whether the process is the only silo on this machine. The user's own thread settings then apply.
     """
     threads = {} if has_machine and ONE_THREAD.keys() & os.environ.keys() else ONE_THREAD
     return {**with_hash_seed(os.environ), **threads, "MALLOC_ARENA_MAX": "2", "PYTHONUNBUFFERED": "1"}

@@ -37,8 +37,12 @@ KINDS = "a dict, a list, an array, a random generator, or an object with `state_
 class LoopPosition(NamedTuple):
     """Where in the script's loop a checkpoint was made.
 
-    ``item``: its index. ``last``: that of the round's last item. ``paused``: inside `steps`, at a deadline.
-    ``closing``: after the loop. ``length``: the loop's number of items, if it is known.
+    Attributes:
+        item: The index of the current item.
+        last: The index of the round's last item.
+        paused: Whether the script was inside `steps`, at a deadline.
+        closing: Whether the loop had ended.
+        length: The loop's number of items, or infinity if unknown.
     """
 
     item: int
@@ -121,7 +125,9 @@ class KeptObjects:
     ) -> Callable[[], None]:
         """Returns a function that writes the checkpoint. Nothing is copied, so call it before the script goes on.
 
-        ``may_link``: nothing was trained since the last checkpoint, so the two may share their file of tensors.
+        Args:
+            may_link: Whether nothing was trained since the last checkpoint, so that the two may share their tensor
+                file.
         """
         tensors = TensorWriter()
         pickles = self._pickle_states(tensors)
@@ -248,9 +254,12 @@ def _make_state_access(kept: Any) -> StateAccess:
 
 
 def _refuse_inner_objects(keep: Sequence[Any]) -> None:
-    """Raises ScriptError for an optimizer, a module or a parameter at any depth of a dict or a list.
+    """Refuses an optimizer, a module or a parameter that is nested at any depth in a dict or a list.
 
-    These are refilled with copies, and the copy of an optimizer would train copies of the parameters.
+    Dicts and lists are restored with copies, and the copy of an optimizer would train copies of the parameters.
+
+    Raises:
+        ScriptError: ``keep`` has such a nested object.
     """
     unvisited: list[Any] = [kept for kept in keep if isinstance(kept, dict | list)]
     seen = set()

@@ -99,7 +99,11 @@ class ClientLink:
         return [value]
 
     def remark(self, about: str, text: str) -> None:
-        """Sends a notice for the user. ``about``: a key for its kind."""
+        """Sends a notice for the user.
+
+        Args:
+            about: A key that identifies the kind of notice.
+        """
         self.send(Remark(about, text))
 
     def send(self, message: Message) -> None:

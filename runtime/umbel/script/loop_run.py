@@ -49,7 +49,11 @@ SECOND_EXCHANGE = (
 
 
 class PendingRestore(NamedTuple):
-    """A checkpoint whose position the script has yet to reach. ``in_steps``: it was made at a deadline."""
+    """A checkpoint whose position the script has yet to reach.
+
+    Attributes:
+        in_steps: Whether the checkpoint was made inside `steps`, at a deadline.
+    """
 
     checkpoint: Path
     in_steps: bool

@@ -24,9 +24,12 @@ SAVED = "saved"  # from the script, after `Trained`: the checkpoint is written
 class Checkpoint(NamedTuple):
     """What a script has saved with an update, or at the top of a round.
 
-    A trainer's folder is from the round's start. So it also needs the ``steps`` after which the round was cut short,
-    and whether the update was that of the ``closing`` round. ``at_top``: nothing of the last round is left to do, so
-    the script resumes with the next one.
+    A trainer's folder is written at the round's start, so resuming from it also needs ``steps`` and ``closing``.
+
+    Attributes:
+        steps: The number of steps after which the round was cut short.
+        closing: Whether the update belonged to the closing round.
+        at_top: Whether nothing of the last round is left to do, so that the script resumes with the next round.
     """
 
     folder: Path
@@ -82,8 +85,14 @@ class ScriptTask:
 
 
 class RankPlace(NamedTuple):
-    """One of a silo's several ranks. ``size``: the world size. ``local``: the local rank. ``host``, ``port``: the
-    address of their rendezvous."""
+    """The position of one rank among the ranks of a silo.
+
+    Attributes:
+        size: The world size.
+        local: The local rank.
+        host: The host of the ranks' rendezvous.
+        port: The port of the ranks' rendezvous.
+    """
 
     rank: int
     size: int
@@ -93,8 +102,12 @@ class RankPlace(NamedTuple):
 
 
 class ModelDescription(NamedTuple):
-    """A script's model. ``tied``: for each tensor all its names, which are several for tied weights. ``addresses``:
-    each tensor's ``data_ptr`` in torch."""
+    """A script's model.
+
+    Attributes:
+        tied: All names of each tensor. Tied weights have several.
+        addresses: Each tensor's ``data_ptr``, for a torch model.
+    """
 
     shapes: Mapping[str, tuple[int, ...]]
     tied: Sequence[Sequence[str]]
@@ -104,8 +117,14 @@ class ModelDescription(NamedTuple):
 
 
 class LoopReached(NamedTuple):
-    """The script has reached its loop. ``place``: the file and line. ``frozen``: the digests of its frozen weights.
-    ``settings``: its model's, as JSON. ``imported``: the files of the modules that it has imported so far."""
+    """Reports that the script has reached its loop.
+
+    Attributes:
+        place: The file and line of the loop.
+        frozen: The digests of the frozen weights.
+        settings: The model's settings, as JSON.
+        imported: The files of the modules that the script has imported so far.
+    """
 
     examples: int
     model: ModelDescription
@@ -129,12 +148,18 @@ class NamedArray(NamedTuple):
 
 
 class Trained(NamedTuple):
-    """Follows the trained tensors. The script then writes the ``checkpoint``, while the update travels.
+    """Describes a finished training. This message follows the trained tensors.
 
-    ``done``, ``planned``: steps; the latter is 0 if unknown. ``paused``: the time was up. ``corrected``: the names of
-    the tensors whose gradients have got the strategy's additions. ``closing``: the tensors are from after the loop.
-    ``narrowed``: a weight that the script has in half precision, although the job's type is wider.
-    ``best_round``, ``by_trainer``, ``restored_round``: of a closing update; see `umbel.rounds.scripts`.
+    Attributes:
+        done: The number of finished steps.
+        planned: The number of planned steps, or 0 if unknown.
+        paused: Whether the deadline stopped the training.
+        corrected: The names of the tensors whose gradients got the strategy's additions.
+        closing: Whether the tensors are from after the loop.
+        checkpoint: The checkpoint that the script writes next, while the update is being sent.
+        narrowed: The name of a weight that the script has in half precision, although the job's type is wider.
+        best_round: Set only in a closing update, as are ``by_trainer`` and ``restored_round``. See
+            `umbel.rounds.scripts`.
     """
 
     metrics: Mapping[str, float]
@@ -168,7 +193,11 @@ class Nothing(NamedTuple):
 
 
 class EndedBadly(NamedTuple):
-    """The script has ended with an error. ``misuse``: Umbel has refused what it does, whatever its data."""
+    """Reports that the script has ended with an error.
+
+    Attributes:
+        misuse: Whether Umbel has refused something that the script does, regardless of its data.
+    """
 
     text: str
     misuse: bool

@@ -52,9 +52,13 @@ TOLERANCE = 1e-3  # of metrics that each rank has computed by itself, on its own
 
 
 def find_node(place: RankPlace, gpus: int, environment: Mapping[str, str]) -> tuple[int, int]:
-    """Returns the number of this rank's node, and how many ranks that has. ``gpus``: how many the rank sees.
+    """Returns the number of this rank's node, and how many ranks that node has.
 
-    A node is a group of ranks that see the same devices. So if Slurm shows each rank only its own GPU, each is one.
+    A node is a group of ranks that see the same devices. So if Slurm shows each rank only its own GPU, each rank is a
+    node.
+
+    Args:
+        gpus: The number of GPUs that this rank sees.
     """
     tasks_by_node: list[int] = []
     # Slurm writes 4(x2),3 for two nodes with four tasks and one with three.

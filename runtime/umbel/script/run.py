@@ -429,7 +429,11 @@ class ScriptRun(ABC):
         return trained._replace(done=steps, planned=planned, corrected=corrected)
 
     def _check_skipped_steps(self) -> None:
-        """Raises ScriptError unless the round is one whose steps were all skipped, as in mixed precision."""
+        """Accepts a round without optimizer steps only if all steps were skipped, as can happen in mixed precision.
+
+        Raises:
+            ScriptError: The weights were trained in another way, or the strategy needs at least one step.
+        """
         task = self._client.task
         fault = f"no torch optimizer has made a step, which {task.strategy} needs"
         # Weights that have changed without an optimizer's step were trained where no hook could reach them.
@@ -531,7 +535,11 @@ class ScriptRun(ABC):
         return set(metrics)
 
     def _withhold(self, notice: str) -> None:
-        """Declines the evaluation. ``notice``: the reason, as a key of `NOTICES`."""
+        """Declines the evaluation.
+
+        Args:
+            notice: The reason, as a key of `NOTICES`.
+        """
         self._epoch = Epoch.REPORTED
         self._notice(notice)
         self._answer_evaluations(Nothing())

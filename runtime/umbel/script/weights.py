@@ -81,7 +81,11 @@ class Weights(ABC):
         return ()
 
     def check_optimizers(self, objects: Iterable[Any]) -> None:  # noqa: B027  # only torch's can be read
-        """Raises ScriptError if an optimizer among these objects trains a tensor that the model lacks."""
+        """Checks that the optimizers among these objects train only tensors of the model.
+
+        Raises:
+            ScriptError: An optimizer trains a tensor that the model lacks.
+        """
 
     def watch(self, task: ScriptTask, correction: Named, until: contextlib.ExitStack) -> None:
         """Hooks into the optimizers until ``until`` is closed. The hooks count the steps, and apply the strategy's

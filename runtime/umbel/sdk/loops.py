@@ -66,8 +66,9 @@ def loop_at(site: Site) -> Loop:
 def _loop(file: str, code: CodeType, line: int, read: frozenset[str]) -> Loop:
     """Returns the kind of the loop at a line of the user's code.
 
-    ``code`` keeps the cache apart for the versions of a file that is edited. ``read``: the functions whose source is
-    searched too, such as a generator around the batches.
+    Args:
+        code: Only a cache key, which distinguishes the versions of an edited file.
+        read: The functions whose source is searched too, such as a generator around the batches.
     """
     linecache.checkcache(file)
     try:

@@ -82,7 +82,11 @@ class MetricRules:
 
 
 def require_noise_support(name: str, value: Pooled) -> None:
-    """Raises Unsuitable for a metric that a job with differential privacy cannot release."""
+    """Checks that a job with differential privacy can release the metric.
+
+    Raises:
+        Unsuitable: The metric has subgroups, or its kind does not support noise.
+    """
     kind = find_kind(value.kind)
     if value.subgroups or (kind and not kind.allows_noise):
         raise Unsuitable(

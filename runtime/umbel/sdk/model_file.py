@@ -99,7 +99,11 @@ class ModelFile:
         self.names = names_of_file(self.metadata)
 
     def check(self, shapes: Mapping[str, tuple[int, ...]], remedy: str) -> None:
-        """Raises ModelFileError unless a model with these ``shapes`` has a place for each tensor of the file."""
+        """Checks that a model with these ``shapes`` has a place for each tensor of the file.
+
+        Raises:
+            ModelFileError: The model lacks a tensor, or has it in another shape.
+        """
         unknown = [name for name in self.arrays if name not in shapes]
         if unknown:
             count = f"{len(unknown)} of its {len(self.arrays)}"

@@ -1,6 +1,7 @@
 """One silo's contribution to a metric of the pooled data, and the sum of several.
 
-`umbel.sdk.metric_kinds` defines what the cells of each kind of metric mean.
+A metric such as an AUC cannot be averaged over silos. So a silo sends *cells*: counts and sums that can be added, such
+as the entries of a confusion matrix. `umbel.sdk.metric_kinds` defines what the cells of each kind of metric mean.
 """
 
 from __future__ import annotations

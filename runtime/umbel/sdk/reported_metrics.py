@@ -137,10 +137,13 @@ def _no_means(names: tuple[str, ...]) -> tuple[Remark, ...]:
 
 
 def valid_metrics(returned: Any, ranges: Ranges, method: str = "") -> tuple[dict[str, float], list[Remark]]:
-    """Returns the metrics to send, and remarks for the silo's log about the others.
+    """Returns the metrics to send, and remarks about the other metrics for the silo's log.
 
-    ``ranges`` has every name that the server uses; it is empty if the server did not tell them. A NaN is sent too: the
-    server ignores and counts it. ``method``: that of the client which returned them.
+    A NaN is sent too. The server ignores and counts it.
+
+    Args:
+        ranges: The range of every metric that the server uses. It is empty if the server has not sent the ranges.
+        method: The client's method that returned the metrics.
     """
     of_adapter = returned.remarks if isinstance(returned, WithRemarks) else ()
     if returned is None or (type(returned) is dict and not returned):
@@ -208,9 +211,10 @@ def _too_large(metrics: Mapping[str, float]) -> list[str]:
 
 @lru_cache(maxsize=64)  # a simulation asks for each of its clients
 def _undeclared(missing: tuple[str, ...], unused: tuple[str, ...]) -> Remark:
-    """Returns one remark for all undeclared metrics. Code that reports thirty numbers needs no thirty lines.
+    """Returns a single remark for all undeclared metrics, so that thirty metrics do not give thirty lines.
 
-    ``unused``: the declared metrics that the code does not report. One of them may be meant.
+    Args:
+        unused: The declared metrics that the code does not report. They are suggested for misspelled names.
     """
     free = {name.lower(): name for name in unused}
     words = []

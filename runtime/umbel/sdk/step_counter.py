@@ -150,8 +150,11 @@ class StepCounter:
     def counted(self, batches: Iterable[Batch], begun: bool) -> Iterator[Batch]:
         """Yields the batches and counts each as a step. Ends early once the training has to stop.
 
-        After finished steps, a pass that has begun to read gets at least one batch. Scripts rely on that, for example
-        if they return the last loss. ``begun``: the pass has had one, because the script reads it several times.
+        Once some steps are finished, a pass that has begun to read gets at least one batch. Scripts rely on that, for
+        example if they return the last loss.
+
+        Args:
+            begun: Whether this pass has already had a batch, because the script reads the pass several times.
         """
         if self.cut and self.stop_here():  # without starting the loader's workers
             self.cut_here(empty=True)
@@ -185,8 +188,14 @@ class StepCounter:
             yield from self.counted(loader, begun=False)
 
     def cut_here(self, empty: bool) -> None:
-        """Notes that the calling loop does not get its next batch. ``empty``: it got none in this pass. Raises TimeUp
-        if the loop seems endless."""
+        """Records that the calling loop does not get its next batch.
+
+        Args:
+            empty: Whether the loop got no batch in this pass.
+
+        Raises:
+            TimeUp: The loop seems endless.
+        """
         self.cut = True
         site = current_site()
         self.sites.add(site)

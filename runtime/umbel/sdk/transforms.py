@@ -21,10 +21,13 @@ _first_states: WeakKeyDictionary[Any, bytes | None] = WeakKeyDictionary()  # of 
 
 
 def seed_transforms(loader: Any, seed: int, round_: int, silo: str, done: dict[int, Any]) -> None:
-    """Seeds the transforms of a loader by the job's seed, the round and the silo.
+    """Seeds the transforms of a loader from the job's seed, the round and the silo.
 
-    ``done``: what was seeded earlier in this call, by id. That goes on drawing, so each epoch is augmented differently.
     Transforms that the script has seeded alike, such as those of an image and its mask, get the same seed.
+
+    Args:
+        done: The transforms that were seeded earlier in this call, by id. They are not seeded again, so each epoch is
+            augmented differently.
     """
     monai = sys.modules.get(MONAI)
     if monai is None:

@@ -44,7 +44,8 @@ def mask_answer(silo: MaskingSilo, open_sum: OpenSum, subject: bytes, answer: An
 class AnswerSum(ServerSum):
     """The server's secure sum of the answers to one question.
 
-    ``patience``: the question's timeout, after which its attempt is abandoned anyway.
+    Args:
+        patience: The question's timeout, after which its attempt is abandoned anyway.
     """
 
     def __init__(

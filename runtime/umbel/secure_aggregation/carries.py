@@ -50,8 +50,11 @@ class LongNumbers:
         return self.start + self.count * self.limbs
 
     def limbs_in(self, block: Words, offset: int) -> NDArray[np.int64]:
-        """Returns a view with one row for each limb, the lowest first. ``block``: the vector's words from ``offset``
-        on. It must not begin or end within a number."""
+        """Returns a view with one row for each limb, the lowest first.
+
+        Args:
+            block: The vector's words from ``offset`` on. The block must not begin or end within a number.
+        """
         part = block[max(self.start - offset, 0) : self.stop - offset].view(np.int64)
         if self.order is LimbOrder.BY_LIMB:
             return part.reshape(self.limbs, self.count)
@@ -61,7 +64,9 @@ class LongNumbers:
     def restrict_bits(self, usable_bits: Words, offset: int) -> None:
         """Restricts every limb but the highest to its ``bits`` low bits.
 
-        ``usable_bits``: a bit mask for each word of the vector from ``offset`` on. It may begin or end within a number.
+        Args:
+            usable_bits: A bit mask for each word of the vector from ``offset`` on. This array may begin or end within a
+                number.
         """
         first = max(self.start, offset)
         part = usable_bits[first - offset : self.stop - offset]
@@ -93,7 +98,10 @@ def find_usable_bits(runs: Sequence[LongNumbers], offset: int, length: int) -> W
 def carry(block: Words, runs: Sequence[LongNumbers], offset: int = 0) -> None:
     """Propagates the carries in place, so that every limb but the highest is in [0, 2^bits).
 
-    Beforehand, the limbs may be any signed words below 2^62 in magnitude. ``offset``: where the block is in the vector.
+    Beforehand, the limbs may be any signed words below 2^62 in magnitude.
+
+    Args:
+        offset: The position of the block in the vector.
     """
     for run in _find_overlapping(runs, offset, len(block)):
         rows = run.limbs_in(block, offset)

@@ -54,7 +54,11 @@ class Tally:
 
 
 def describe_metrics(metrics: Reducer) -> list[pb.MetricShape]:
-    """Returns the name, kind and size of each metric that has a value. ``metrics``: those of this silo alone."""
+    """Returns the name, kind and size of each metric that has a value.
+
+    Args:
+        metrics: The metrics of this silo alone.
+    """
     shapes = []
     for name, total in sorted(metrics.sums.items()):
         for kind in total.kinds:
@@ -84,7 +88,11 @@ def _encode_size(shape: pb.MetricShape) -> list[int]:
 
 
 def encode_entry(shapes: Iterable[pb.MetricShape], names: Sequence[str]) -> Words:
-    """Returns a silo's entry, without masks. ``names``: the job's metrics."""
+    """Returns a silo's census entry, without masks.
+
+    Args:
+        names: The job's metrics.
+    """
     rows = {name: [0] * WORDS_PER_METRIC for name in sorted(names)}
     for shape in shapes:
         if shape.kind == TOO_LARGE:

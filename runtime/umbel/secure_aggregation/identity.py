@@ -34,10 +34,11 @@ def verify(key: Any, signature: bytes, statement: bytes) -> bool:
 
 @dataclass(frozen=True)
 class Identity:
-    """A silo's signing key, with what it needs to verify the signatures of its peers.
+    """A silo's signing key, with what the silo needs to verify the signatures of its peers.
 
-    ``approved``: the terms and the pinned peers that the silo's administrator has approved. ``now``: the time at which
-    certificates have to be valid.
+    Attributes:
+        approved: The terms and the pinned peers that the silo's administrator has approved.
+        now: The time at which certificates have to be valid.
     """
 
     approved: PrivacyFile

@@ -15,9 +15,10 @@ from umbel.core.global_model import Accepted, GlobalModel
 
 
 class MaskedModel(GlobalModel):
-    """A global model that adds masked replies as 64-bit integers, and gets their sum by `load_sum` once it is unmasked.
+    """A global model that adds masked replies as 64-bit integers. `load_sum` takes their sum once it is unmasked.
 
-    ``words``: the sum of the open attempt's replies.
+    Attributes:
+        words: The sum of the open attempt's replies.
     """
 
     needs_unmasking = True
@@ -47,7 +48,9 @@ class MaskedModel(GlobalModel):
     def load_sum(self, words: NDArray[np.int64], cohort: Mapping[str, int], sums: Mapping[str, Fraction]) -> bool:
         """Puts the unmasked sum where the plain updates would have been added. Returns False if it is out of range.
 
-        ``cohort``: the survivors with their numbers of examples. ``sums``: the totals of `Admission.sums`.
+        Args:
+            cohort: The survivors, with their numbers of examples.
+            sums: The totals of `Admission.sums`.
         """
         silo_weights = weighted(cohort, self.weights).values()
         weights = np.array([1.0 if self.strategy.uniform else float(weight) for weight in silo_weights])

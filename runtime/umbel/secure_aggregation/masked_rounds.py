@@ -31,7 +31,9 @@ ENDED = (SumStage.DONE, SumStage.FAILED)
 class MaskedRounds:
     """The `RoundExchange` of a job with secure aggregation. It runs the secure sums of each attempt.
 
-    ``send``: delivers a step to a connected silo. ``subject``: returns the SHA-256 of a task's model as it is sent.
+    Args:
+        send: Delivers a protocol message to a connected silo.
+        subject: Returns the SHA-256 of a task's model as it is sent.
     """
 
     def __init__(

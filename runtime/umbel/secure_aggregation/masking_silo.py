@@ -1,4 +1,4 @@
-"""A silo's side of secure aggregation: it checks each sum against the approved terms, and answers the server's steps.
+"""A silo's side of secure aggregation: checks each sum against the approved terms, and answers the server's messages.
 
 Secure aggregation protects a silo against the server, so the server must not be able to weaken it. The settings of a
 sum therefore come from the terms that the silo's administrator has approved. The silo also keeps a journal of the sums
@@ -6,6 +6,8 @@ that it has helped to unmask, because two sums over the same model with differen
 
 Nothing that the server says is taken on trust. A failed check raises Objection. The silo then leaves that sum, and
 tells the server only that it is out.
+
+A `pb.SumStep` is called a message here. "Steps" always means the optimizer steps of a training.
 """
 
 from __future__ import annotations
@@ -54,7 +56,11 @@ def token_of(message: pb.SumContext | pb.Task) -> Token:
 
 @dataclass
 class PendingMetrics:
-    """A silo's metrics that wait for their secure sum. ``subject``: the SHA-256 of their model."""
+    """A silo's metrics that wait for their secure sum.
+
+    Attributes:
+        subject: The SHA-256 of the model on which the metrics were measured.
+    """
 
     token: Token
     subject: bytes
@@ -63,11 +69,16 @@ class PendingMetrics:
 
 @dataclass
 class OpenSum:
-    """A secure sum in which the silo takes part at the moment.
+    """A secure sum in which the silo currently takes part.
 
-    ``sum``: the silo's keys and shares; None once it is out, so that the secrets are gone. ``answers``: the silo's
-    answers, by the digest of the server's step. ``steps``: the done and planned training steps behind the update.
-    ``metrics``: what the silo adds, if this is a sum of metrics. ``settings_digest``: see `digest_settings`.
+    Attributes:
+        sum: The silo's keys and shares. It is None once the silo has left the sum, so that the secrets are gone.
+        answers: The silo's replies, by the digest of the server's message.
+        training_steps: ``[done, planned]`` for the training behind the update. A training that was stopped without
+            counting its steps has a third element. The list is empty for other kinds of sums. The journal stores it as
+            it is.
+        settings_digest: See `digest_settings`.
+        metrics: The metrics that the silo adds, if this is a sum of metrics.
     """
 
     id: bytes
@@ -90,9 +101,15 @@ class OpenSum:
 class MaskingSilo:
     """A silo's state in all secure sums of one job.
 
-    ``load_identity``: reads this silo's key, certificate and approved terms. ``report``: gets the message of each
-    objection and warning. ``sums``, ``pending_metrics``: the newest for each `SumContext.Kind`. ``old_encoding``: this
-    silo also takes part in sums without carries, and in sums without a census although it pins its peers.
+    Args:
+        load_identity: Reads this silo's key, certificate and approved terms.
+        report: Receives the text of each objection and warning.
+        old_encoding: Whether this silo also takes part in sums without carries, and in sums without a census although
+            it pins its peers.
+
+    Attributes:
+        sums: The newest sum of each `SumContext.Kind`.
+        pending_metrics: The newest metrics for each `SumContext.Kind`.
     """
 
     def __init__(
@@ -119,7 +136,7 @@ class MaskingSilo:
         self._warned_of_no_census = False
 
     def answer(self, step: pb.SumStep) -> list[pb.SumStep]:
-        """Returns what to send. A step that comes again, as on a new session, gets the same answer."""
+        """Returns the replies to a server's message. A repeated message, as on a new session, gets the same replies."""
         kind = step.WhichOneof("step")
         open_sum = next((candidate for candidate in self.sums.values() if candidate.id == step.id), None)
         refusal = [pb.SumStep(id=step.id, out=True)]
@@ -173,7 +190,7 @@ class MaskingSilo:
         elif kind == "survivors":
             signature = silo_sum.confirm(step.survivors.names)
             self._check_survivors(open_sum, silo_sum)
-            # Metrics stay pending until now, because a dropout before this step can make their sum begin again.
+            # Metrics stay pending until now, because a dropout before this message can make their sum begin again.
             if open_sum.metrics is not None and self.pending_metrics.get(open_sum.context.kind) is open_sum.metrics:
                 del self.pending_metrics[open_sum.context.kind]
             yield {"confirm": signature}
@@ -222,9 +239,13 @@ class MaskingSilo:
         return census.describe_metrics(metrics)
 
     def _check_context(self, context: pb.SumContext, now_approved: JobTerms) -> None:
-        """Raises Objection unless the sum follows the approved terms, and these terms are secure.
+        """Checks that the sum follows the approved terms, and that these terms are secure.
 
-        ``now_approved``: the terms in the silo's file, which may have changed since this process started.
+        Args:
+            now_approved: The terms in the silo's file, which may have changed since this process started.
+
+        Raises:
+            Objection: The silo must not take part in this sum.
         """
         terms = self.terms
         silo_count = len(terms.silos)
@@ -238,7 +259,7 @@ class MaskingSilo:
         min_threshold = silo_count if everyone else max(LEAST_THRESHOLD, silo_count // 2 + 1, terms.min_cohort)
         if silo_count < LEAST_THRESHOLD or context.threshold != terms.threshold or terms.threshold < min_threshold:
             raise Objection(f"a sum of {context.threshold} among {silo_count} silos is not approved, or not secure")
-        # Everyone promises that no update can be made to dominate the sum. A large weight would do that, and so would
+        # The mode `Everyone` promises that no update can dominate the sum. A large weight would do that, and so would
         # a strategy that scales by the loss, given a model on which only one silo does badly.
         if terms.secure_aggregation == "Everyone" and strategies.has(terms.strategy, Trait.TRAINING_LOSS):
             raise Objection(f"under {terms.strategy} a server could magnify one update, which Everyone rules out")
@@ -290,7 +311,11 @@ class MaskingSilo:
         return pb.SumContext(kind=context.kind, subject=self._uid.encode(), cohort=context.cohort)
 
     def _check_survivors(self, open_sum: OpenSum, silo_sum: SiloSum) -> JournalEntry:
-        """Raises Objection if the sum of these survivors must not be unmasked. Returns its entry for the journal."""
+        """Checks that the sum of these survivors may be unmasked, and returns its journal entry.
+
+        Raises:
+            Objection: Unmasking could reveal a silo's values, or would violate the terms.
+        """
         context = self._journal_context(open_sum.context)
         entry = JournalEntry.of(context, silo_sum.survivors, open_sum.steps)
         earlier = self._journal.find(context)
@@ -317,17 +342,18 @@ class MaskingSilo:
         return open_sum if open_sum is not None and token_of(open_sum.context) == token else None
 
     def find_required_steps(self, open_sum: OpenSum) -> list[int] | None:
-        """If this round was unmasked before, returns the done and planned steps that the training has to repeat."""
+        """If this round was unmasked before, returns the `OpenSum.training_steps` that the training has to repeat."""
         earlier = self._journal.find(open_sum.context)
         if earlier and earlier.round == open_sum.context.round:
             return earlier.steps
-        # Those who have unmasked a sum are a majority, so one is in this sum too. Its signed keys name the survivors.
+        # A majority of the silos has unmasked any earlier sum, so one of them is in this sum too. That peer's signed
+        # keys name the earlier survivors.
         peers_keys = open_sum.sum.keys.values() if open_sum.sum else ()
         was_unmasked = any(self.silo in keys.bound for keys in peers_keys)
         return self._journal.find_uploaded_steps(open_sum.context) if was_unmasked else None
 
     def knows_required_steps(self, open_sum: OpenSum) -> bool:
-        """False while only the peers' keys, which have not come yet, can tell whether an update was unmasked."""
+        """Whether `find_required_steps` is final. After an earlier upload, that needs the peers' keys."""
         has_peers_keys = open_sum.sum is not None and bool(open_sum.sum.keys)
         return has_peers_keys or self._journal.find_uploaded_steps(open_sum.context) is None
 
@@ -340,8 +366,12 @@ class MaskingSilo:
     ) -> Callable[[], Iterator[Words]]:
         """Returns a function that yields the masked vector in blocks. An upload calls it again for each retry.
 
-        ``subject``: the SHA-256 of the model or question that this silo got. ``blocks``: yields the plain vector, the
-        same at each call. Raises Objection.
+        Args:
+            subject: The SHA-256 of the model or question that this silo got.
+            blocks: Yields the plain vector, the same at each call.
+
+        Raises:
+            Objection: The vector must not enter this sum.
         """
         if open_sum.sum is None:
             raise Objection("this silo is out of the sum")

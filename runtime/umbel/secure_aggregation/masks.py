@@ -39,7 +39,8 @@ def derive_key(secret: bytes, *purpose: bytes | str) -> bytes:
 def derive_own_mask(seed: bytes, roll: bytes) -> Mask:
     """Returns the mask that still hides a silo's vector if the server calls it a dropout, and learns its pair masks.
 
-    ``roll``: the digest of the context and of all silos' keys.
+    Args:
+        roll: The digest of the context and of all silos' keys.
     """
     return derive_key(seed, "umbel own mask 1", roll), 1
 
@@ -51,7 +52,12 @@ def derive_pair_mask(silo: str, key: X25519PrivateKey, peer: str, peer_key: byte
 
 
 def derive_census_mask(silo: str, peer: str, shared_secret: bytes, roll: bytes) -> Mask:
-    """``shared_secret``: that of the two seal keys. Unlike a mask key, they are not revealed if a silo drops out."""
+    """Returns the mask that two silos share for their census entries.
+
+    Args:
+        shared_secret: The secret of the two seal keys. Unlike a mask key, a seal key is not revealed if its silo drops
+            out.
+    """
     return derive_key(shared_secret, "umbel census mask 1", roll, *sorted((silo, peer))), 1 if silo < peer else -1
 
 

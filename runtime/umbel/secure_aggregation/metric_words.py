@@ -7,7 +7,7 @@ row of subgroups then gets a slot for each of its metrics.
 A metric gets words only if ``minCohort`` silos would have it after the worst dropout; otherwise its sum could be the
 value of one silo. `umbel.secure_aggregation.census` finds out how many have it.
 
-The gains of spec.results.compareWith come last, each only if five silos have it. Reckoning with the worst dropout would
+The gains of spec.results.compareWith come last, each only if five silos have it. Assuming the worst dropout would
 leave most small federations without any. Instead the silos refuse to unmask a sum with fewer than ``min_survivors``,
 and the server then begins a new sum with those that are left.
 """

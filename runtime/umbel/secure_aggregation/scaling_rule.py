@@ -28,8 +28,12 @@ MISMATCH = (
 
 @dataclass(frozen=True, slots=True)
 class ScalingRule:
-    """One party's rule. ``feature``: its name, such as "scaling:AsIs". ``matches_old_releases``: a party before 0.5
-    that has the same job follows it too."""
+    """The scaling rule of the server or of a silo.
+
+    Attributes:
+        feature: The rule's name, such as "scaling:AsIs".
+        matches_old_releases: Whether releases before 0.5 follow the same rule for this job.
+    """
 
     feature: str
     matches_old_releases: bool

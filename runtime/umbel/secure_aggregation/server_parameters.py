@@ -28,7 +28,11 @@ MODEL_CODECS = ("", codecs.BFLOAT16, codecs.INT8, codecs.INT8_TENSORS)
 
 
 def check_task(terms: JobTerms, task: pb.Task) -> None:
-    """Raises Objection unless a task follows the terms. Call it before the model is fetched."""
+    """Checks that a task follows the approved terms. Call this before the model is fetched.
+
+    Raises:
+        Objection: The task violates the terms.
+    """
     if task.phase not in (pb.TRAIN, pb.EVALUATE):
         raise Objection("the task is neither a training nor an evaluation")
     if task.strategy != terms.strategy:
@@ -43,7 +47,11 @@ def check_task(terms: JobTerms, task: pb.Task) -> None:
 
 
 def check_update_context(terms: JobTerms, context: pb.SumContext) -> None:
-    """Raises Objection unless the numbers by which a silo scales and rounds its update follow the terms."""
+    """Checks that the numbers by which a silo scales and rounds its update follow the approved terms.
+
+    Raises:
+        Objection: A number violates the terms.
+    """
     strategy = _create_built_in(terms)
     _check_parameters(terms, strategy, context.parameters)
     if not 0 <= context.planned_steps <= MAX_PLANNED_STEPS:
@@ -58,13 +66,16 @@ def check_update_context(terms: JobTerms, context: pb.SumContext) -> None:
 
 
 def check_algorithm(terms: JobTerms, context: pb.SumContext, job: JoinedJob, reply_bound: float) -> None:
-    """Raises Objection unless the client-side logic that made an update is the one that all silos have agreed on.
+    """Checks that the client-side logic that made an update is the logic that all silos have agreed on.
 
     Args:
         terms: The approved terms.
         context: The sum that the update enters.
         job: The settings of the server's Welcome.
         reply_bound: The algorithm's own bound, from the user's process. Only that process imports a custom class.
+
+    Raises:
+        Objection: The algorithm, its parameters or its bound differ.
     """
     if isinstance(_create_built_in(terms), Algorithm) and job.algorithm != terms.strategy:
         raise Objection(f"the server has left out the client-side logic of {terms.strategy}")

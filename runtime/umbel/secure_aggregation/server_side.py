@@ -41,9 +41,11 @@ def aggregation_of(job: FederatedJob) -> ServerAggregation:
 class ServerAggregation(Protocol):
     """The server's side of aggregation for one job. It has no state.
 
-    ``announced``: the features that Welcome lists. ``required``: the features that a client's Hello must list.
-    ``needs_sha256``: the server has to compute the SHA-256 of each model that it serves. ``needs_unmasking``: a sum
-    of a program's answers cannot be used as it arrives.
+    Attributes:
+        announced: The features that Welcome lists.
+        required: The features that a client's Hello must list.
+        needs_sha256: Whether the server has to compute the SHA-256 of each model that it serves.
+        needs_unmasking: Whether a sum of a program's answers has to be unmasked before it is used.
     """
 
     announced: Sequence[str]
@@ -68,14 +70,20 @@ class ServerAggregation(Protocol):
         """Sets the fields of Welcome that depend on how updates are sent."""
 
     def upload_bytes(self, model: GlobalModel, cohort: Mapping[str, int], encoded: int) -> int:
-        """Returns the size of an upload in a round with this cohort. ``encoded``: its size in the clear."""
+        """Returns the size of an upload in a round with this cohort.
+
+        Args:
+            encoded: The size of the upload without masks.
+        """
 
 
 class RoundExchange(Protocol):
     """What the server exchanges with the silos in a round, besides tasks and results.
 
     The host passes on every action of the round engine, and calls `tick` after every event and at `wake_at`.
-    ``length``: the size of an upload in the open attempt; 0 if the model's layout determines it.
+
+    Attributes:
+        length: The size of an upload in the open attempt, or 0 if the model's layout determines the size.
     """
 
     length: int
@@ -91,14 +99,21 @@ class RoundExchange(Protocol):
         """Acts on what has happened since the last call."""
 
     def joined(self, silo: str, features: Collection[str]) -> None:
-        """Repeats what a silo may have missed while it was not connected. ``features``: of its Hello."""
+        """Resends what a silo may have missed while it was not connected.
+
+        Args:
+            features: The features in the silo's Hello.
+        """
 
     def take(self, silo: str, step: pb.SumStep) -> bool:
         """Takes a silo's step of a secure sum. Returns False if the job's protocol has no such messages."""
 
     def header_fault(self, silo: str, header: pb.UpdateHeader, accepted: Collection[str]) -> str | None:
-        """Returns the RejectReason for an upload with this header; None if its bytes are wanted. ``accepted``: the
-        codecs in which a plain update may come over the silo's transport."""
+        """Returns the RejectReason for an upload with this header, or None if the upload is wanted.
+
+        Args:
+            accepted: The codecs in which a plain update may come over the silo's transport.
+        """
 
 
 class PlainServer:

@@ -56,9 +56,15 @@ ANSWER_FIELDS = {
 class ServerSum:
     """The server's state in one secure sum.
 
-    ``send``: delivers a step, if the silo is connected. ``present``: the silos that can still answer. ``deadline``:
-    when `tick` is due. ``keys``: the public keys that were relayed, by silo. ``census``: see `MetricSum`. ``patience``:
-    the seconds for which a stage waits.
+    Args:
+        send: Delivers a protocol message, if the silo is connected.
+        patience: The seconds for which a stage waits.
+
+    Attributes:
+        present: The silos that can still answer.
+        deadline: The time at which `tick` is due.
+        keys: The public keys that were relayed, by silo.
+        census: See `MetricSum`.
     """
 
     def __init__(

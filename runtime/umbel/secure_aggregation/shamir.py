@@ -42,6 +42,10 @@ def lagrange_coefficients(points: Sequence[int]) -> list[int]:
 
 
 def reconstruct(weights: Sequence[int], shares: Sequence[bytes]) -> bytes:
-    """``weights``: from `lagrange_coefficients`. Wrong shares give a wrong secret, so the caller has to check it."""
+    """Reconstructs a secret from its shares. Wrong shares give a wrong secret, so the caller has to check the result.
+
+    Args:
+        weights: The result of `lagrange_coefficients` for the points of these shares.
+    """
     value = sum(weight * int.from_bytes(share, "big") for weight, share in zip(weights, shares, strict=True))
     return (value % PRIME).to_bytes(SHARE_BYTES, "big")[-SECRET_BYTES:]

@@ -52,9 +52,13 @@ def has_carries(context: pb.SumContext, keys: Mapping[str, pb.SiloKeys]) -> bool
 class SiloSum:
     """A silo's keys and shares in one secure sum.
 
-    ``begin``: the serialized context, which the caller has checked. ``keys``: those of every silo, after `share`.
-    ``census``: the masked entries by silo; its own after `share`, and all after `receive_shares`. ``survivors``:
-    set by `confirm`.
+    Args:
+        begin: The serialized context, which the caller has checked.
+
+    Attributes:
+        keys: The public keys of every silo. They are set by `share`.
+        census: The masked census entries by silo. `share` adds this silo's entry, and `receive_shares` adds the others.
+        survivors: The silos in the sum. They are set by `confirm`.
     """
 
     def __init__(self, silo: str, begin: bytes, identity: Identity) -> None:
@@ -77,8 +81,12 @@ class SiloSum:
         self._masks_taken = False
 
     def advertise(self, metrics: Sequence[pb.MetricShape] = (), earlier_survivors: Sequence[str] = ()) -> pb.SignedKeys:
-        """Returns this silo's public keys, signed. ``metrics``: only for a sum of metrics without a census.
-        ``earlier_survivors``: those of a sum over the same model, if the journal has one."""
+        """Returns this silo's public keys, signed.
+
+        Args:
+            metrics: The silo's metrics, only for a sum of metrics without a census.
+            earlier_survivors: The survivors of an earlier sum over the same model, if the journal has such a sum.
+        """
         self._advertised = pb.SiloKeys(
             mask_key=self._mask_key.public_key().public_bytes_raw(),
             seal_key=self._seal_key.public_key().public_bytes_raw(),

@@ -41,11 +41,18 @@ def mask_update(
     reply_bound: float,
     frames: Frames,
 ) -> tuple[pb.UpdateHeader, Callable[[], Iterator[Words]]]:
-    """Returns a header without steps and metrics, and a function that yields the masked update. The metrics are kept
-    for their own sum.
+    """Masks an update, and keeps its metrics for their own sum.
 
-    ``declared_examples``: the numbers that this silo has declared lately. ``stopped``: the training was told to end
-    early. ``reply_bound``: as this silo's algorithm has computed it. Raises Objection.
+    Args:
+        declared_examples: The numbers of examples that this silo has declared recently.
+        stopped: Whether the training was told to end early.
+        reply_bound: The bound that this silo's algorithm has computed.
+
+    Returns:
+        A header without training steps and metrics, and a function that yields the masked update.
+
+    Raises:
+        Objection: The update must not enter this sum.
     """
     context = open_sum.context
     query = job.query
@@ -65,8 +72,9 @@ def mask_update(
     words = UpdateWords(silo.terms, query, context, silo.silo, header, frames)
     open_sum.settings_digest = server_parameters.digest_settings(silo.terms, context, task)
     open_sum.steps = [header.steps_done, header.steps_planned]
-    # Nothing says how far such a training came. A third element keeps a later, full one from matching in the journal.
-    # Two stopped ones would match, but the client sends no partial result of a repeated training.
+    # If a stopped training has not counted its steps, its progress is unknown. A third element keeps a later, full
+    # training from matching it in the journal. Two stopped trainings would match, but the client sends no partial
+    # result of a repeated training.
     if stopped and not header.steps_done:
         open_sum.steps.append(1)
     blocks = silo.mask(open_sum, model_digest, words.blocks, words.long_numbers)

@@ -21,11 +21,12 @@ UPLOAD = "upload/"  # before the key of an update that the silo has sent
 
 @dataclass(frozen=True, slots=True)
 class JournalEntry:
-    """The record of one sum that the silo has helped to unmask.
+    """The record of one sum that the silo has helped to unmask. The field names are stored in the journal's file.
 
-    ``survivors``: the silos in the sum, with their numbers of examples. ``numbers``: the other inputs of the strategy's
-    weights, which are the mean planned steps and the strategy's state. ``steps``: how many this silo has done, and how
-    many it had planned. The names of these fields are in the journal's file.
+    Attributes:
+        survivors: The silos in the sum, with their numbers of examples.
+        numbers: The other inputs of the strategy's weights: the mean planned steps, and the strategy's state.
+        steps: This silo's training steps. See `OpenSum.training_steps`.
     """
 
     round: int
@@ -53,8 +54,12 @@ class JournalEntry:
 class UnmaskingJournal:
     """A silo's durable list of the sums that it has helped to unmask.
 
-    ``append``: stores a line, and returns once it is on disk. ``lines``: the lines that it has stored so far. Raises
-    ValueError if a line is damaged.
+    Args:
+        lines: The lines that were stored so far.
+        append: Stores a line, and returns once the line is on disk.
+
+    Raises:
+        ValueError: A line is damaged.
     """
 
     def __init__(self, lines: Iterable[str], append: Callable[[str], None]) -> None:

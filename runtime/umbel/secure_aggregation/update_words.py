@@ -48,7 +48,11 @@ Frames = Callable[[], Iterable[memoryview]]
 
 
 class UnfitUpdate(Objection):
-    """The server would have refused this update. ``fault``: a name of the protocol's RejectReason."""
+    """The server would have refused this update.
+
+    Attributes:
+        fault: A name of the protocol's RejectReason.
+    """
 
     def __init__(self, fault: str) -> None:
         super().__init__(fault)
@@ -63,7 +67,11 @@ def layout_digest(algorithm: str, query: Query) -> bytes:
 
 
 def make_round_start(context: pb.SumContext, weights: Mapping[str, int] | None) -> RoundStart:
-    """Returns the same `RoundStart` as the server's strategy has. ``weights``: spec.strategy.weights."""
+    """Returns the same `RoundStart` as the server's strategy has.
+
+    Args:
+        weights: The job's spec.strategy.weights.
+    """
     return RoundStart.of(context.round, weighted(context.cohort, weights), context.planned_steps)
 
 
@@ -101,8 +109,11 @@ def locate_long_numbers(query: Query, strategy: Strategy, *, fine: bool) -> list
 
 
 def load_unmasked_sum(model: MaskedModel, total: Words, cohort: Mapping[str, int]) -> ev.Unmasked | None:
-    """Gives the unmasked sum to the model. ``cohort``: the survivors with their examples. Returns None if honest silos
-    cannot have sent it."""
+    """Loads the unmasked sum into the model. Returns None if honest silos cannot have sent this sum.
+
+    Args:
+        cohort: The survivors, with their numbers of examples.
+    """
     words = total[:-1].view(np.int64)  # without the checksum
     names = model.strategy.summed
     counts_start = len(words) - COUNTS - exact.LIMBS * len(names)
@@ -117,7 +128,11 @@ def load_unmasked_sum(model: MaskedModel, total: Words, cohort: Mapping[str, int
 class UpdateWords:
     """A silo's update as the 64-bit integers that are masked and summed.
 
-    ``frames``: yields the reply from its start at each call. Raises UnfitUpdate.
+    Args:
+        frames: Yields the reply, from its start at each call.
+
+    Raises:
+        UnfitUpdate: The server would have refused this update.
     """
 
     def __init__(

@@ -110,10 +110,13 @@ def create_simulator(
 
 
 def _check_job(app: Client, plan: SimulationPlan, file: initial_model.LoadedModel | None, made: bool) -> None:
-    """Raises ClientError if the client cannot train in this job.
+    """Checks that the client can train in this job.
 
     Args:
         made: Whether the client's ``initial`` has created a model.
+
+    Raises:
+        ClientError: The client does not fit the job.
     """
     spec = plan.job.spec
     if plan.baseline:
@@ -133,7 +136,11 @@ def _check_job(app: Client, plan: SimulationPlan, file: initial_model.LoadedMode
 
 
 def _check_dp_sgd(app: Client, plan: SimulationPlan, job: JoinedJob) -> None:
-    """Raises ClientError if Umbel cannot train this client by DP-SGD. The rounds report other faults."""
+    """Checks that Umbel can train this client by DP-SGD. Other faults are left for the rounds to report.
+
+    Raises:
+        ClientError: The client does not support DP-SGD.
+    """
     assert job.noise is not None
     one = OneByOne(app, plan, job)
     name = plan.name(0)

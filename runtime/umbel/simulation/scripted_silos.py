@@ -107,10 +107,13 @@ def finish(simulator: Simulator, complain: Callable[[str], None]) -> None:
 
 
 def refuse_settings(plan: SimulationPlan, *, spread: bool) -> None:
-    """Raises ClientError if the simulation has settings that scripts do not support.
+    """Refuses simulation settings that scripts do not support.
 
     Args:
         spread: Whether the simulation is distributed over workers or a Dask cluster.
+
+    Raises:
+        ClientError: The simulation has such a setting.
     """
     rounds = plan.job.spec.rounds
     refused = {

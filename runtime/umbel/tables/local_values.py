@@ -37,7 +37,11 @@ def converter_of(
 
 
 def check_mapped_columns(settings: TableSettings, header: Sequence[str]) -> None:
-    """Raises TableError if `localValues` has a misspelled name, which would have no effect."""
+    """Checks that every name in `localValues` is a column, since a misspelled name would have no effect.
+
+    Raises:
+        TableError: There is no such column.
+    """
     for name in settings.local_values or ():
         if key(settings.local_name(DeclaredColumn(name, name))) not in map(key, header) and not settings.lacks(name):
             raise TableError(

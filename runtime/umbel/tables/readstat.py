@@ -1,4 +1,4 @@
-"""Reads the files of SAS, Stata and SPSS with pyreadstat: their codes, and not the labels of these."""
+"""Reads SAS, Stata and SPSS files with pyreadstat. Values are read as codes, not as value labels."""
 
 from __future__ import annotations
 
@@ -83,9 +83,13 @@ class ReadstatFile:
         self.facts = {"format": FORMATS[kind]}
 
     def check_labels(self, column: DeclaredColumn, settings: TableSettings) -> None:
-        """Raises TableError if the file labels a code with the job's name for another code.
+        """Checks that the file's value labels agree with the job's names for the codes.
 
-        A site that maps its codes has stated what they mean, and a job that merges levels gives names a new meaning.
+        The check is skipped if the site maps its codes, and so has stated what they mean. It is also skipped if the job
+        merges levels, which gives the names a new meaning.
+
+        Raises:
+            TableError: The file labels a code with the job's name for another code.
         """
         local = settings.values_of(column)
         if (local and local.codes) or column.levels != column.group_names:
@@ -122,10 +126,13 @@ class ReadstatFile:
 
 
 def _check_transport_file(path: Path, row_size: int) -> None:
-    """Raises TableError unless the rows of one dataset, and their padding, fill a SAS transport file to its end.
+    """Checks that the rows of one dataset, and their padding, fill a SAS transport file to its end.
 
-    The file need not state its number of rows. So pyreadstat reads whatever follows the first header as rows, also
+    The file need not state its number of rows. So pyreadstat reads whatever follows the first header as rows, even
     another dataset, and it drops half a row at the end.
+
+    Raises:
+        TableError: The file has several datasets, or is cut off.
     """
     size = path.stat().st_size
     with path.open("rb") as file:

@@ -228,9 +228,12 @@ class TableSettings(BaseModel):
         yield from (f"{source}: not collected" for source in self.not_collected or ())
 
     def check_offered(self, columns: Iterable[DeclaredColumn]) -> None:
-        """Raises TableError if a job reads the person identifier, or a column that the site does not offer.
+        """Checks that the site offers every column that a job reads.
 
-        A computed column can use only declared columns, so it is enough to check those that are read.
+        A computed column can use only declared columns, so it is enough to check the columns that are read.
+
+        Raises:
+            TableError: The job reads the person identifier, or a column that is not offered.
         """
         columns = list(columns)
         named = next((column.source for column in columns if self._is_person(column)), None)
@@ -260,9 +263,13 @@ class TableSettings(BaseModel):
             raise TableError("TreesNotAllowed", text, "the site must set allowTrees")
 
     def check_rules(self, analysis: Mapping[str, Any]) -> None:
-        """Raises TableError if the site does not allow the analysis's disclosure rules.
+        """Checks that the site allows the analysis's disclosure rules.
 
-        The client checks this too, because an older agent would start it for rules that it does not know.
+        The client checks this too, because an older agent would start the client for rules that the agent does not
+        know.
+
+        Raises:
+            TableError: The rules are not allowed.
         """
         fault = ""
         if analysis.get("results") != "Rounded":

@@ -1,6 +1,6 @@
 """Finds the rows of a text file or a sheet that could be statistics of the rows above them.
 
-The search rides on the reader's pass, and watches some columns whether or not the job declares them: one median says
+The search runs during the reader's pass, and watches some columns whether or not the job declares them: one median says
 little, but the medians of five columns in a row without an ID leave no doubt. Few rows are suspects, and
 `summary_evidence` decides about each. They are the last rows, rows with a new label like `Median`, the first row that
 breaks a column's pattern, and rows that equal a running sum, as a table's first subtotal does.
@@ -55,7 +55,11 @@ class SummaryRowSearch:
                     self._add(block)
 
     def end(self) -> None:
-        """Raises TableError if a row is a summary."""
+        """Finishes the search by judging the table's last rows.
+
+        Raises:
+            TableError: A row of the table is a summary.
+        """
         for at, suspect in enumerate(self._last, self._recent.shape[1] - len(self._last)):
             suspect.is_near_end = True
             with np.errstate(all="ignore"):

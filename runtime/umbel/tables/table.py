@@ -121,7 +121,11 @@ class Table:
         )
 
     def check_unchanged(self) -> None:
-        """Raises TableError if the file's content has changed. Touching it, or replacing it by a copy, is no change."""
+        """Checks that the file's content is unchanged. Touching the file, or replacing it with a copy, is no change.
+
+        Raises:
+            TableError: The content has changed.
+        """
         with reading(self.path):
             now = _stamps(self.path, self.settings)
             if now == self._stamp:

@@ -1,4 +1,4 @@
-"""The silo's side: it takes the results that come with a question.
+"""Receives, in a silo, the results of earlier analysis steps that come with a question.
 
 A silo cannot check that a result is true. But it accepts only one value for each, for the whole job. A hub that could
 vary the mean in a filter `age > mean` would otherwise get the sums of any range of ages, however narrow.
@@ -53,7 +53,11 @@ def _to_known_result(ctx: QuestionContext, result: EarlierResult, value: Any) ->
 
 
 def _check_unchanged(ctx: QuestionContext, result: EarlierResult, value: Any) -> None:
-    """Raises Refusal if the result had another value earlier in this job, also before a restart."""
+    """Checks that the result has the value that it first had in this job, also before a restart.
+
+    Raises:
+        Refusal: The value has changed.
+    """
     received = json.dumps(value, sort_keys=True)
     if result not in ctx.cache:
         first = received

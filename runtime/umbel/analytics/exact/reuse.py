@@ -1,4 +1,4 @@
-"""The check that a column which uses an earlier step's result gives nothing away that other steps suppress.
+"""Checks that a column which uses an earlier step's result reveals nothing that other steps suppress.
 
 `derived` compares such a column with its sources, like any computed column. Three things escape it. A model's
 predictions add up to its response, which is not among their sources. Imputing the mean leaves the sum of squares as it
@@ -49,8 +49,14 @@ def check_reuse(silos: Silos, analysis: Analysis, results: Sequence[Result], lea
 
 
 def _check_withheld(analysis: Analysis, results: Mapping[int, Result], least: int) -> None:
-    """Raises ProgramError if a linear model, which passes through its columns' means, gives that of an imputed column
-    whose source a few silos have withheld."""
+    """Checks that no linear model reveals values that a few silos have withheld.
+
+    A linear model passes through the means of its columns. So it can reveal the mean of an imputed column, and with
+    that mean the withheld values of the source column.
+
+    Raises:
+        ProgramError: A model would reveal such values.
+    """
     described = [column for at in results if analysis.steps[at].describe for column in results[at]["columns"]]
     withheld = {column["name"] for column in described if 0 < column["withholding"] < least}
     for index, result in results.items():

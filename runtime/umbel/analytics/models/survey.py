@@ -191,7 +191,11 @@ def _find_present_levels(design: Design, survey: Mapping[str, Any], min_count: i
 
 
 def _check_indicators(design: Design, survey: Mapping[str, Any], min_count: int) -> None:
-    """Raises ProgramError if a parameter is 0 in all but a few rows, or has only zeros and ones, and few zeros."""
+    """Checks that no parameter of the model singles out a few rows.
+
+    Raises:
+        ProgramError: A parameter's column is 0 in all but a few rows, or is binary and has few zeros.
+    """
     rows = int(survey["rows"])
     zeros = survey["zeros"]
     is_binary = zeros + survey["ones"] == rows

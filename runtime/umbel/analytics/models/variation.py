@@ -1,4 +1,4 @@
-"""The rules on the sum for a model that compares rows only within a silo: a Cox model, or one with `adjustForSilo`.
+"""Disclosure rules for models that compare rows only within a silo: Cox models, and models with `adjustForSilo`.
 
 A silo in which a term is constant says nothing about its coefficient. If 500 patients of twelve centers all had one
 drug, and a center of four tried two, then the drug's coefficient describes these four. So only the rows of the silos in
@@ -50,9 +50,15 @@ class TermVariation:
 
 
 def check_variation(sums: Mapping[str, Any], active: Mask, names: Sequence[str], min_count: int) -> None:
-    """Raises ProgramError if a term rests on too few rows. ``sums`` is the sum of the silos' `TermVariation`.
+    """Checks that each term of the model rests on enough rows.
 
-    A term that varies nowhere passes, since the fit reports it as collinear.
+    A term that varies in no silo passes, since the fit reports it as collinear.
+
+    Args:
+        sums: The sum of the silos' `TermVariation`.
+
+    Raises:
+        ProgramError: A term rests on too few rows.
     """
     remedy = "only silos in which a term varies count for it, so remove the term, or join levels"
     for term in np.flatnonzero(small(sums["apart"], min_count).any(axis=0) & active).tolist():

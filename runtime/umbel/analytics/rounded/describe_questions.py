@@ -114,7 +114,11 @@ def _standardized(rows: DescribedRows, name: str, centers: Floats, scales: Float
 
 
 def _check_ranges(layout: AnswerLayout, ranges: list[list[list[Any]]]) -> None:
-    """Raises Refusal if the ranges are more, or finer, than the approved analysis allows."""
+    """Checks that the requested ranges are no more numerous, and no finer, than the approved analysis allows.
+
+    Raises:
+        Refusal: There are too many ranges, or an edge has too many digits.
+    """
     if len(ranges) != len(layout.numbers) or any(len(of_column) > MAX_RANGES for of_column in ranges):
         raise Refusal("InvalidPayload", f"give each column of numbers at most {MAX_RANGES} ranges")
     digits = layout.analysis.digits

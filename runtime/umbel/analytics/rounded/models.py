@@ -224,7 +224,11 @@ class _Terms:
                 yield sides[PERSONS, :, index, side]
 
     def check(self, check: ModelCheck, *, weighted: bool) -> None:
-        """Raises ProgramError if the published terms fit a few persons."""
+        """Checks that the published terms do not fit just a few persons.
+
+        Raises:
+            ProgramError: The terms would reveal those persons.
+        """
         check.terms(weighted=weighted, hidden=self.hidden, persons=has_repeats(self._headcounts))
 
     def round_model(self, exact: Mapping[str, Any]) -> dict[str, Any]:

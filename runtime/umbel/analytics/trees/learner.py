@@ -1,4 +1,7 @@
-"""Keeps a silo's binned rows and their margins. This is a cache, which can be rebuilt from the setup and the trees."""
+"""Keeps a silo's binned rows and their margins. This is a cache, which can be rebuilt from the setup and the trees.
+
+A row's margin is the model's raw prediction for it: the base value plus the row's leaf value in each tree.
+"""
 
 from __future__ import annotations
 
@@ -79,7 +82,10 @@ class Learner:
         self.digests.append(digest_after(self.digests[-1], trees))
 
     def scores(self) -> dict[str, Integers]:
-        """Returns the loss, and for two classes the histograms of margins: of the training rows, then of the others."""
+        """Returns the loss, and for two classes the histograms of margins.
+
+        In both arrays, index 0 is for the training rows and index 1 for the held-out rows.
+        """
         is_binary = self._objective.classes == 2
         loss = np.zeros((2, 2), np.int64)
         counts = np.zeros((2, 2, SCORE_BINS if is_binary else 0), np.int64)
@@ -108,7 +114,7 @@ class Learner:
         self._derivatives_of = (self.digests[-1], output)
 
     def _leaves_of(self, splits: Integers) -> dict[int, Rows]:
-        """Returns the rows of each leaf. Goes on from the last call if the tree has only grown since."""
+        """Returns the rows of each leaf. Reuses the last call's result if the tree has only grown since."""
         wanted = splits.tolist()
         if wanted[: len(self._splits)] != self._splits:
             self._splits = []

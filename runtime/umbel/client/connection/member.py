@@ -106,7 +106,11 @@ class Member(ABC):
 
     @abstractmethod
     def _check_terms(self, welcome: pb.Welcome) -> None:
-        """Raises RefusedError unless the server's job is the one that the silo has approved."""
+        """Checks that the server's job is the job that the silo has approved.
+
+        Raises:
+            RefusedError: The server has another job, or other terms.
+        """
 
     @abstractmethod
     async def _declare(self, link: Link, welcome: pb.Welcome) -> None:

@@ -209,8 +209,11 @@ class TrainingMember(Member):
         return self._code.transfer.held, self._code.transfer.sha256
 
     def _require_same_job(self, welcome: pb.Welcome) -> None:
-        """Raises RefusedError if the server now serves another job. Buffers and private parameters belong to the first
-        one."""
+        """Checks that the server still serves the job to which the silo's buffers and private parameters belong.
+
+        Raises:
+            RefusedError: The server now has another job or model.
+        """
         if welcome.job_uid != self._code.job_uid or layout(welcome.model_layout) != self._code.transfer.down:
             raise RefusedError("another job, or another model, runs at this address now; start the client again")
 

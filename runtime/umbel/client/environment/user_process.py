@@ -56,7 +56,13 @@ class UserProcess:
             self.tell(kind, text, about or text)
 
     def check_gpus(self) -> None:
-        """Raises Unsuitable. Only torch knows which GPUs work, so this has to follow the imports of the user's code."""
+        """Checks that the process has the GPUs that it needs.
+
+        Call this after the user's code is imported, because only torch knows which GPUs work.
+
+        Raises:
+            Unsuitable: The GPUs do not work, or are too few.
+        """
         if self.state is not None:
             gpus.check(self.state)
         fault = gpus.too_few(self.gpu_ranks) if self.gpu_ranks > 1 else ""

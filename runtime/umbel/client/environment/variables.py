@@ -10,7 +10,14 @@ from umbel.errors import CliError
 
 
 def from_files(options: Iterable[str]) -> dict[str, str]:
-    """``options``: each as NAME=FILE. A file's last line break is not part of the value. Raises CliError."""
+    """Returns the values of secret variables by name. A file's final line break is not part of the value.
+
+    Args:
+        options: The values of ``--secret-env``, each in the form NAME=FILE.
+
+    Raises:
+        CliError: An option is malformed, or its file is unreadable or not text.
+    """
     found = {}
     for option in options:
         name, _, file = option.partition("=")

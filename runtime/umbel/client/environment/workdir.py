@@ -51,9 +51,13 @@ def is_read_only() -> bool:
 
 @contextlib.contextmanager
 def provided(parent: Path, *, alone: bool) -> Iterator[str]:
-    """Yields the argument of `enter` for a working directory at ``parent``/umbel-work; "" if none is needed.
+    """Prepares a working directory at ``parent``/umbel-work, if the client needs one.
 
-    ``alone``: no other rank or attempt of the client uses it, so that links and copies can be removed at the end.
+    Args:
+        alone: Whether no other rank or attempt uses the directory, so that links and copies can be removed at the end.
+
+    Yields:
+        The argument for `enter`, which is empty if no directory is needed.
     """
     if not os.path.isdir(os.environ.get(SOURCE, "")) and not is_read_only() and not keeps_files():
         yield ""
@@ -64,8 +68,12 @@ def provided(parent: Path, *, alone: bool) -> Iterator[str]:
 
 @contextlib.contextmanager
 def for_child(parent: Path, *, shared: bool, alone: bool = True) -> Iterator[tuple[str, str]]:
-    """Yields the arguments of `enter` for a child process. ``shared``: if this process has a working directory of its
-    own, the child gets the same. ``alone``: as for `provided`."""
+    """Prepares a working directory for a child process, and yields the arguments for `enter`.
+
+    Args:
+        shared: Whether the child gets this process's own working directory, if there is one.
+        alone: See `provided`.
+    """
     if _entered and shared:
         yield _entered
         return

@@ -72,8 +72,15 @@ def _load_blur(path: Path) -> Blur:
 class MaskedTasks:
     """The `SiloAggregation` of a job with secure aggregation. Every result is masked before it leaves the silo.
 
-    ``file``: that of ``--privacy``. ``terms``: those of the sums, by default the file's. ``declared``: this silo's
-    latest numbers of examples. Raises CliError.
+    Args:
+        file: The file given by ``--privacy``.
+        terms: The terms of the sums. The default is the terms in ``file``.
+
+    Attributes:
+        declared: The numbers of examples that this silo has declared most recently.
+
+    Raises:
+        CliError: The silo is not set up for secure aggregation, for example because it has no certificate.
     """
 
     needs_buffer_values = True

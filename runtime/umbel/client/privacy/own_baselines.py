@@ -1,4 +1,4 @@
-"""A silo's part in spec.results.compareWith. It evaluates no further model, since it knows the baselines' metrics."""
+"""A silo's side of spec.results.compareWith. The silo knows the baselines' metrics, so it evaluates no extra model."""
 
 from __future__ import annotations
 
@@ -50,7 +50,11 @@ class OwnBaselines:
         self._reported: set[str] = set()  # the baselines whose lack is in the log
 
     def join(self, welcome: pb.Welcome, digest: Future[DataDigest]) -> None:
-        """``digest``: that of the data with which this process has started."""
+        """Remembers the job that the silo has joined.
+
+        Args:
+            digest: The digest of the data with which this process has started.
+        """
         self._welcome = welcome
         self._digest = digest
 

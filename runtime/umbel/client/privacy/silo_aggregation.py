@@ -20,8 +20,10 @@ if TYPE_CHECKING:
 class SiloAggregation(Protocol):
     """The silo's side of aggregation.
 
-    ``features``: what the silo announces in Hello. ``needs_buffer_values``: floating-point buffers are sent as values,
-    even if the server has not asked for that.
+    Attributes:
+        features: The features that the silo announces in Hello.
+        needs_buffer_values: Whether floating-point buffers are sent as values, even if the server has not asked for
+            that.
     """
 
     features: Sequence[str]

@@ -12,9 +12,10 @@ from umbel.wire.transport import Connection, Session, TransportError
 
 @dataclass(eq=False)
 class Link:
-    """One session and its connection. Messages are sent one at a time, because a stream allows no two writers.
+    """One session and its connection. Messages are sent one at a time, because a stream allows only one writer.
 
-    ``features``: those in its Welcome. The server of the next session may be of another version.
+    Attributes:
+        features: The features in this session's Welcome. The server of the next session may have another version.
     """
 
     connection: Connection

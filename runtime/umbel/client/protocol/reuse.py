@@ -32,8 +32,9 @@ MORE_TIME_SECONDS = 1.0  # two tasks with the same timeout differ by the time th
 class EarlierWork(NamedTuple):
     """A call of the user's code that is running or has returned.
 
-    ``failed``: it has no result that could count. ``cut_short_after``: if its update is partial, the seconds that its
-    task allowed.
+    Attributes:
+        failed: Whether the call has no usable result.
+        cut_short_after: If the update is partial, the seconds that its task allowed.
     """
 
     task: pb.Task

@@ -14,7 +14,12 @@ REMEDIES: dict[int, str] = {
 
 
 def too_slow(task: pb.Task, *, fetching: bool = False, done: bool = False) -> str:
-    """``fetching``: the model had not arrived. ``done``: the work was finished, but its result was still being sent."""
+    """Explains that a task has missed its deadline, and which setting to change.
+
+    Args:
+        fetching: Whether the model was still being downloaded.
+        done: Whether the work was finished, and its result was still being sent.
+    """
     seconds = f"{task.seconds_left:.0f}" if task.seconds_left >= 1 else f"{task.seconds_left:.1g}"
     timeout = f"{'evaluation' if task.phase == pb.EVALUATE else 'rounds'}.timeoutSeconds"
     if fetching:
@@ -28,8 +33,11 @@ def too_slow(task: pb.Task, *, fetching: bool = False, done: bool = False) -> st
 
 
 def refused(reason: int, max_abs: float) -> str:
-    """Returns the protocol's name of the reason and a remedy. ``max_abs``: the job's limit, or 0 if the server did not
-    tell it."""
+    """Returns the protocol's name for the reason of a rejection, with a remedy.
+
+    Args:
+        max_abs: The job's spec.limits.maxAbs, or 0 if the server has not sent it.
+    """
     name = pb.RejectReason.Name(reason) if reason in pb.RejectReason.values() else str(reason)
     remedy = REMEDIES.get(reason, "")
     if reason == pb.OUT_OF_RANGE:

@@ -31,9 +31,10 @@ _LINE = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class MissedDeadlines:
-    """How many deadlines of one kind of task were missed in a row, and the last of them.
+    """How many deadlines of one kind of task were missed in a row, with the details of the last miss.
 
-    ``needed_seconds``: None if the work was stopped at the deadline, and would have needed more.
+    Attributes:
+        needed_seconds: None if the work was stopped at the deadline, and would have needed more time.
     """
 
     count: int

@@ -1,5 +1,7 @@
-"""Keeps a silo's own metrics in its state directory, with the pooled ones to compare them with. The pooled ones alone
-can hide that the model is bad in one silo, or that its labels are wrong."""
+"""Keeps a silo's own metrics in its state directory, beside the pooled metrics for comparison.
+
+Pooled metrics alone can hide that the model is bad in one silo, or that this silo's labels are wrong.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +20,11 @@ SETUP_FILE = "own-setups.jsonl"  # `parse` takes its lines after those of the ot
 
 
 class OwnEvaluation(NamedTuple):
-    """How the model of a round did on this silo's held-out examples. ``pooled``: on those of all training silos."""
+    """How the model of a round did on this silo's held-out examples.
+
+    Attributes:
+        pooled: The metrics on the held-out examples of all training silos.
+    """
 
     round: int
     examples: int

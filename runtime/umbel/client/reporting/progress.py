@@ -1,6 +1,6 @@
-"""What a person at a silo's terminal is told of a job: each round's end, the open task, and outages.
+"""Progress events for a silo's terminal: each round's end, the open task, and outages.
 
-The events are the messages of a logger of their own. Nobody hears them unless `umbel join` has started the client.
+The events go to a dedicated logger. They are shown only if `umbel join` has started the client.
 """
 
 from __future__ import annotations
@@ -21,7 +21,9 @@ DETAIL = "is_detail"  # an attribute of the log's warnings that an event already
 class RoundEnded:
     """The end of a round.
 
-    ``total`` is 0 if no task has named it. ``metrics``: the pooled ones, if this round's were released.
+    Attributes:
+        total: The job's number of rounds, or 0 if no task has stated it.
+        metrics: The pooled metrics, if they were released for this round.
     """
 
     round: int

@@ -23,8 +23,11 @@ LONGEST = 2000  # characters of the summary, because Kubernetes cuts a container
 
 
 class SentRounds:
-    """The rounds of one job, from the moment that the silo joins it. ``pod_messages``: a pod's termination message,
-    which Kubernetes shows however the container has ended."""
+    """The rounds of one job for which the silo has sent an update since it joined.
+
+    Args:
+        pod_messages: The files of a pod's termination message, which Kubernetes shows however the container has ended.
+    """
 
     def __init__(self, state: Path, job: str, pod_messages: Sequence[Path] = ()) -> None:
         self.job = job
@@ -47,8 +50,13 @@ class SentRounds:
 
 
 def note(state: Path, job: str, round_: int | None) -> None:
-    """Is called before an update leaves, so a round counts although the server may not get or use the update.
-    ``round_``: None when the silo joins, so that having sent nothing can be told from not having counted."""
+    """Records a round in the silo's state directory.
+
+    Call this before the update is sent, so that the round counts even if the server does not get or use the update.
+
+    Args:
+        round_: None when the silo joins. That entry distinguishes "nothing was sent" from "nothing was recorded".
+    """
     try:
         with (state / FILE).open("a", encoding="utf-8") as file:
             file.write(json.dumps([job, round_]) + "\n")

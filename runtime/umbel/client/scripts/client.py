@@ -165,12 +165,20 @@ class ScriptClient(Client):
         """The manifest's checks have done this."""
 
     def check_model(self, job: Context, zeros: object) -> None:
-        """Raises Unsuitable if the model of `initial` cannot be trained with the job's strategy."""
+        """Checks that the job's strategy can train the model that `initial` has returned.
+
+        Raises:
+            Unsuitable: The strategy needs a torch module, and the script has none.
+        """
         if _needs_optimizer_hooks(job) and self._initial.addresses is None:
             raise Unsuitable(f"spec.app.script: {job.strategy} needs a torch module; use FedAvg, or `federate`")
 
     def check_initial_evaluation(self) -> None:
-        """Raises Unsuitable if the script that `initial` has run cannot evaluate the initial model."""
+        """Checks that the script, which `initial` has run, can evaluate the initial model.
+
+        Raises:
+            Unsuitable: The script has no trainer.
+        """
         if not self._has_trainer:
             raise Unsuitable(
                 "spec.evaluation.initial: a script with `rounds` has no validation before its first epoch; leave this "
@@ -464,14 +472,22 @@ def _is_plain_mean(ctx: Context) -> bool:
 
 
 def _check_model(started: LoopReached, job: ScriptJob) -> None:
-    """Raises OtherModel."""
+    """Checks that the script's model has the layout and the frozen weights of the job's model.
+
+    Raises:
+        OtherModel: The models differ.
+    """
     private = {name: shape for name, shape in started.model.shapes.items() if matches(name, job.local_parameters)}
     _check_layout(started, private | {tensor.name: tuple(tensor.shape) for tensor in job.model.tensors})
     _check_frozen(started, dict(job.model.frozen))
 
 
 def _check_frozen(started: LoopReached, digests: Mapping[str, str]) -> None:
-    """Raises OtherModel if the script's frozen weights, which do not travel, are not those of the job."""
+    """Checks that the script has the job's frozen weights, since these are never sent.
+
+    Raises:
+        OtherModel: A digest differs.
+    """
     other = [name for name, digest in digests.items() if started.frozen.get(name) != digest]
     if other:
         raise OtherModel(
@@ -482,7 +498,11 @@ def _check_frozen(started: LoopReached, digests: Mapping[str, str]) -> None:
 
 
 def _check_layout(started: LoopReached, shapes: Mapping[str, tuple[int, ...]]) -> None:
-    """Raises OtherModel unless the script's model has these ``shapes``, by name."""
+    """Checks that the script's model has exactly these tensor names and shapes.
+
+    Raises:
+        OtherModel: A tensor is missing, extra, or of another shape.
+    """
     model = started.model
     if is_placeholder(model.shapes) != is_placeholder(shapes):
         raise OtherModel(

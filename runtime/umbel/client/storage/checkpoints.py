@@ -114,7 +114,11 @@ def successor_of(folder: Path, round_: int) -> Path | None:
 
 
 def verify(folder: Path) -> None:
-    """Raises DamagedState unless the folder is as it was sealed."""
+    """Checks that a checkpoint's folder has not changed since it was sealed.
+
+    Raises:
+        DamagedState: A file is missing, or has another digest.
+    """
     try:
         digests = json.loads((folder / DIGESTS).read_bytes())
     except (FileNotFoundError, ValueError):

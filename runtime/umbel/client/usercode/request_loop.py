@@ -27,7 +27,8 @@ from umbel.sdk.api import Client
 def serve(connection: socket.socket, shared: Shared, app: Client | None = None) -> None:
     """Answers requests until the other side closes the connection.
 
-    ``app``: the user's client, if it is imported already.
+    Args:
+        app: The user's client, if it is imported already.
     """
     with contextlib.closing(Parent(connection)) as parent:
         first = parent.receive()

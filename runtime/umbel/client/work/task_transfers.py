@@ -80,10 +80,15 @@ class TaskTransfers:
         await self._retry(running, lambda link: self._send_result(link, running))
 
     async def fetch(self, link: Link, version: int, digest: str, codec: str = "") -> None:
-        """Makes sure that the model with this digest is in the receive buffer. ``codec``: the server encodes it. Raises
-        TransportError.
+        """Downloads the model with this digest into the receive buffer, unless it is there already.
 
         Call this only while the user's code is idle, because working copies are made from the buffer.
+
+        Args:
+            codec: The codec in which the server sends the model, or empty for none.
+
+        Raises:
+            TransportError: The download has failed.
         """
         transfer = self._code.transfer
         if digest and transfer.held == digest:

@@ -77,8 +77,11 @@ def until_deadline(ctx: Context, in_place: Callable[[], bool] = lambda: True) ->
 
 
 def refuse_proximal(ctx: Context) -> None:
-    """Raises Unsupported if the strategy needs the proximal term or another one, because this adapter cannot add it to
-    an optimizer's steps."""
+    """Refuses a strategy that adds a term to the gradients, for adapters that cannot change an optimizer's steps.
+
+    Raises:
+        Unsupported: The strategy needs the proximal term or another addition.
+    """
     if call_of(ctx).gradient_additions.needed:
         raise Unsupported(
             f"this adapter cannot add to the gradients what {ctx.strategy} needs; write an umbel.Client with "
@@ -160,7 +163,11 @@ class Adapter(Client):
         return f"{sum(filter(None, lengths))} planned steps a round ({source})"
 
     def check_job(self, job: Context) -> None:
-        """Raises Unsupported if this adapter cannot train in rounds with a context like ``job``. It makes no model."""
+        """Checks, without creating a model, that this adapter can train in rounds with a context like ``job``.
+
+        Raises:
+            Unsupported: The adapter cannot train in this job.
+        """
 
     def converted(self, files: Sequence[Path]) -> tuple[dict[str, Any], bool] | None:
         """Returns the checkpoint's tensors that the framework has renamed, and whether it has no unexpected ones; or

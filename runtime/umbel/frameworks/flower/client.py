@@ -275,7 +275,11 @@ class FlowerClient(Client):
         return style.parse_reply(kind, client_app(message, context))
 
     def _check_strategy(self, ctx: Context) -> None:
-        """Raises FlowerError if the manifest seems to differ from the app by mistake. It may name another strategy."""
+        """Checks the manifest's strategy against the Flower app's. The manifest may choose another strategy on purpose.
+
+        Raises:
+            FlowerError: The two seem to differ by mistake, or the manifest asks for a proximal term.
+        """
         if ctx.strategy_parameters.get("mu"):
             raise FlowerError(
                 "spec.strategy: Umbel cannot add a proximal term to a Flower app; use FedAvg here, and Flower's "
@@ -294,7 +298,11 @@ class FlowerClient(Client):
             raise FlowerError(f"spec.strategy: is not the {app_strategy} of the Flower app; write {plan.equivalent}")
 
     def _check_weight(self, weight: int, ctx: Context) -> None:
-        """Raises ReturnError if the app's weight differs from the weight that the server fixed before the round."""
+        """Checks that the app's weight equals the weight that the server fixed before the round.
+
+        Raises:
+            ReturnError: The weight has changed.
+        """
         declared = self.num_examples(ctx)
         if weight != declared:
             raise ReturnError(

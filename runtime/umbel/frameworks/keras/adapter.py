@@ -328,7 +328,11 @@ class KerasAdapter(Adapter, ModelBuilder):
 
 
 def _check_frozen(model: Any, parameters: Mapping[str, Any]) -> None:
-    """Raises Unsupported if a weight that is not sent can be trained."""
+    """Checks that every weight that is not sent is frozen.
+
+    Raises:
+        Unsupported: Such a weight is trainable.
+    """
     frozen = _find_frozen_ids(model)
     for name, variable in weights_by_name(model).items():
         if name not in parameters and id(variable) not in frozen:

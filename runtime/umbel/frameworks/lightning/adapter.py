@@ -258,8 +258,14 @@ def _accepts_loaders(step: Callable[..., Any], loaders: Loader) -> bool:
 
 
 def _average_over_loaders(logged: dict[str, Any], counts: list[int]) -> dict[str, Any]:
-    """Lightning logs ``name/dataloader_idx_0`` and so on. A name that each loader has gets its mean over the examples
-    of all of them. ``counts``: those of each loader. With the counts 30 and 10, the values 1 and 5 give 2."""
+    """Replaces the metrics that Lightning logs per loader with their mean over the examples of all loaders.
+
+    Lightning logs ``name/dataloader_idx_0`` and so on. Only a name that every loader has is averaged. With the counts
+    30 and 10, the values 1 and 5 give 2.
+
+    Args:
+        counts: The number of examples of each loader.
+    """
     first_suffix = f"{LOADER_SUFFIX}0"
     metrics = dict(logged)
     for name in [key.removesuffix(first_suffix) for key in logged if key.endswith(first_suffix)]:

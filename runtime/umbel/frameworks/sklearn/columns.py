@@ -39,7 +39,11 @@ def set_feature_names(model: Any, features: Sequence[str]) -> None:
 
 
 def check_classes(classes: Any, declared: Sequence[str]) -> None:
-    """Raises Unsupported if ``classes`` are the declared names, and scikit-learn would sort them into another order."""
+    """Checks that scikit-learn, which sorts class labels, keeps the declared order of the classes.
+
+    Raises:
+        Unsupported: ``classes`` are the declared names, and sorting would change their order.
+    """
     if classes is None or not declared:
         return
     labels = np.unique(classes).tolist()
@@ -53,7 +57,11 @@ def check_classes(classes: Any, declared: Sequence[str]) -> None:
 
 
 def check_feature_names(model: Any, features: Sequence[str]) -> None:
-    """Raises DataMismatch if a trained model got other columns than the declared ones. `fit` accepts any."""
+    """Checks that a trained model was fitted to the declared columns, since `fit` accepts any columns.
+
+    Raises:
+        DataMismatch: The model got other columns.
+    """
     first = first_step(model)
     fitted_names = list(vars(first).get("feature_names_in_", features))
     if features and fitted_names != list(features):

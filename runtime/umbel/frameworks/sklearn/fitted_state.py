@@ -126,7 +126,11 @@ def _can_transform(step: Any) -> bool:
 
 
 def check_scalers(model: Any) -> None:
-    """Raises Unsupported if the first step of a pipeline learns something that cannot be averaged."""
+    """Checks that whatever the first step of a pipeline learns can be averaged.
+
+    Raises:
+        Unsupported: The step is not a supported scaler.
+    """
     step = first_step(model)
     if len(list_steps(model)) > 1 and type(step).__name__ not in SCALERS:
         raise Unsupported(f"{_no_mean_error(step)}; {WIDTH_REMEDY}")

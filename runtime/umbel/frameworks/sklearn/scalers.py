@@ -54,7 +54,11 @@ def prepare_for_prediction(model: Any, parameters: Mapping[str, Any]) -> None:
 
 
 def check_poolable(model: Any, ctx: Context) -> None:
-    """Raises Unsupported if a step of a loaded model is about to learn values that cannot be the pooled data's."""
+    """Checks that each preprocessing step of a loaded model can learn the values of the pooled data.
+
+    Raises:
+        Unsupported: A step is about to learn values that cannot be pooled.
+    """
     for prefix, step in list_steps(model)[:-1]:
         arrays = dict(iter_scaler_arrays(step))
         private = any(matches(prefix + name, call_of(ctx).local_parameters) for name in arrays)

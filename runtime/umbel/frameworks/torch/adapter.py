@@ -170,7 +170,11 @@ class TorchAdapter(Adapter, ModelBuilder):
         return str(self._prepare_dp_sgd(self._same_context(ctx)))
 
     def _check_privacy_terms(self, ctx: Context) -> None:
-        """Raises Unsupported if the job or the site demands more of DP-SGD than this client gives."""
+        """Checks that this client meets the DP-SGD requirements of the job and the site.
+
+        Raises:
+            Unsupported: A requirement is not met.
+        """
         self._variables.check(ctx)
         dp_sgd = call_of(ctx).dp_sgd
         if dp_sgd is not None and dp_sgd.persons:

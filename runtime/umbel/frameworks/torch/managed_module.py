@@ -200,13 +200,16 @@ class ManagedModule:
         return bool(to_copy)
 
     def refuse_new_layers(self, trained: torch.nn.Module, stepped: set[torch.Tensor]) -> None:
-        """Raises ReturnError if a call has added parameters and trained them, since their values would be lost.
+        """Refuses parameters that a call has added and trained, since their values would be lost.
 
         A parameter is not lost if it replaces an original tensor: under the same name, or as its pruned or parametrized
         form.
 
         Args:
             stepped: The parameters outside the original module that an optimizer has updated.
+
+        Raises:
+            ReturnError: The call has trained a new parameter.
         """
         originals = set(self._tensors.values())
         added = {p for p in trained.parameters() if p not in originals and (p in stepped or p.grad is not None)}

@@ -25,9 +25,12 @@ from umbel.sdk.solver_check import SolverCheck, SolverSettings
 
 
 def _require_plain_sgd(optimizer: torch.optim.Optimizer, rate: float) -> None:
-    """Raises Unsupported unless the optimizer is SGD with this learning rate and no momentum.
+    """Checks that the optimizer is SGD with this learning rate and no momentum.
 
     The strategy derives the mean gradient from the model's change, which is wrong for any other kind of step.
+
+    Raises:
+        Unsupported: The optimizer makes another kind of step.
     """
     groups = optimizer.param_groups
     if not isinstance(optimizer, torch.optim.SGD):

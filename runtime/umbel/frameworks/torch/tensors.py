@@ -52,8 +52,13 @@ def registered_tensors(module: torch.nn.Module) -> dict[str, torch.Tensor]:
 
 
 def refuse_sharded(model: torch.nn.Module | Mapping[str, Any], message: str = SHARDED) -> None:
-    """Raises Unsupported if a module or a `state_dict` is spread over ranks. A tensor of it has no memory of its own to
-    read, or only a part of the values."""
+    """Refuses a module or a `state_dict` that is sharded over ranks.
+
+    A sharded tensor has no memory of its own to read, or has only a part of the values.
+
+    Raises:
+        Unsupported: The model is sharded.
+    """
     # These are slow to import, and nothing can be sharded unless the user's code has imported them.
     fsdp = sys.modules.get("torch.distributed.fsdp")
     dtensor = sys.modules.get("torch.distributed.tensor")

@@ -256,7 +256,7 @@ class RoundHooks:
                 self._counter.report.add(*_report_partial_epoch(trainer, module, int(length), self._limits.steps))
 
     def _shift_limits(self, trainer: Any, start: Position) -> None:
-        """Makes the round's limits count from ``start``: after 4 epochs, max_epochs=2 becomes 6."""
+        """Makes the round's limits count from ``start``. For example, after 4 epochs max_epochs=2 becomes 6."""
         epochs, steps = self._limits
         max_epochs = UNLIMITED if epochs == UNLIMITED else epochs + start.epochs
         max_steps = UNLIMITED if steps == UNLIMITED else steps + start.steps

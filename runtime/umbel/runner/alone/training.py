@@ -97,8 +97,12 @@ class TrialMachines(Machines):
 
 @dataclass
 class AloneTraining:
-    """What a silo has trained. ``examples``: those of the training. ``of_trained``: the evaluations after round 0,
-    without a digest."""
+    """The result of training one silo alone.
+
+    Attributes:
+        examples: The number of training examples.
+        of_trained: The evaluations after round 0. They have no data digest.
+    """
 
     baseline: LocalBaseline
     examples: int
@@ -120,7 +124,11 @@ class AloneTraining:
 
 
 def leave_others_out(plan: SimulationPlan, name: str, **changes: object) -> SimulationPlan:
-    """Returns the plan for one silo, with the defaults of the whole job. ``changes``: to other fields of its spec."""
+    """Returns the plan for one silo, with the defaults of the whole job.
+
+    Args:
+        changes: New values for other fields of the job's spec.
+    """
     spec = plan.job.spec
     role = "Evaluate" if spec.only_evaluates else "Train"
     silos = tuple(silo.model_copy(update={"role": role}) for silo in spec.silos if silo.name == name)

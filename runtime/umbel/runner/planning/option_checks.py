@@ -91,7 +91,14 @@ def named_paths(options: Sequence[str]) -> dict[str, Path]:
 
 
 def check_datasets(paths: Mapping[str, Path], job: FederatedJob, option: str = "--data") -> None:
-    """Raises CliError if no silo has one of the datasets, or it cannot be read. ``option``: its name in the error."""
+    """Checks that each path belongs to the dataset of some silo, and can be read.
+
+    Args:
+        option: The option's name, for the error message.
+
+    Raises:
+        CliError: A dataset is unknown or unreadable.
+    """
     known = {silo.dataset for silo in job.spec.silos or ()}
     for name, path in paths.items():
         if name not in known:
@@ -131,14 +138,22 @@ def eligibility_files(options: Sequence[str], job: FederatedJob) -> dict[str, Pa
 
 
 def check_silo(name: str, job: FederatedJob) -> None:
-    """Raises CliError if no silo has this name."""
+    """Checks the value of ``--silo``.
+
+    Raises:
+        CliError: No silo has this name.
+    """
     known = {silo.name for silo in job.spec.silos}
     if name and name not in known:
         raise CliError(f"--silo {name}: no silo has this name; the manifest has {_listed(known)}")
 
 
 def check_ranks(ranks: int, job: FederatedJob) -> None:
-    """Raises CliError if the job cannot train with so many ranks in each silo."""
+    """Checks the value of ``--ranks``.
+
+    Raises:
+        CliError: The job cannot train with that many ranks in each silo.
+    """
     if ranks > 1 and job.spec.rounds.total and DP_SGD.holds(job.spec):
         raise CliError(
             f"--ranks {ranks}: DP-SGD (spec.privacy.differentialPrivacy) runs in one process; omit the option"
@@ -146,13 +161,21 @@ def check_ranks(ranks: int, job: FederatedJob) -> None:
 
 
 def check_rules(files: Iterable[Path]) -> None:
-    """Raises JobError."""
+    """Checks the files of eligibility rules.
+
+    Raises:
+        JobError: A file is invalid.
+    """
     for file in files:
         read_rules(str(file))
 
 
 def check_port(port: int) -> None:
-    """Raises CliError if the port is in use, or this user may not open it. 0 is always free."""
+    """Checks that the server can listen on the port. Port 0 is always free.
+
+    Raises:
+        CliError: The port is in use, or this user may not open it.
+    """
     with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as probe:
         # With this option only a listening process counts, and not a connection that has just ended.
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

@@ -16,7 +16,11 @@ from umbel.rounds.return_rate import UNOBSERVED
 
 
 def check_population(job: FederatedJob, population: int, drop_out: float) -> None:
-    """Raises CliError if the devices would run out of participations even though no attempt is repeated."""
+    """Checks that the devices have enough participations for the job.
+
+    Raises:
+        CliError: The participations would run out even if no attempt is repeated.
+    """
     terms = noise_of(job)
     if terms is None or terms.bound is None:
         return

@@ -84,7 +84,11 @@ def round_times(needs: JobNeeds, link: float) -> Iterator[str]:
 
 
 def _estimate(needs: JobNeeds, link: float, *, has_numba: bool = False) -> RoundTime:
-    """``has_numba``: assume that the parties have it, even if this machine does not."""
+    """Estimates the time that a round takes besides its training.
+
+    Args:
+        has_numba: Whether to assume that server and silos have numba, even if this machine does not.
+    """
     transfers = needs.transfers
     has_numba = has_numba or is_installed()
     return estimate_round_time(needs.work, transfers.seconds(link), transfers.up / link, has_numba=has_numba)

@@ -51,7 +51,11 @@ class RunBundle(BaseModel, frozen=True):
 
     @classmethod
     def read(cls, path: Path) -> Self:
-        """Raises CliError, also for a file of a later Umbel. That of an earlier one outlives an upgrade."""
+        """Reads a bundle. Bundles of earlier releases are accepted, so that a bundle survives an upgrade.
+
+        Raises:
+            CliError: The file is unreadable, is not a bundle, or comes from a later release.
+        """
         remedy = "copy the file that `umbel run --remote` has written"
         own = metadata.version("umbel")
         try:

@@ -1,4 +1,4 @@
-"""The run's side of silos on other machines: checks the options, writes the bundles, and says who is missing."""
+"""Hosts a run for remote silos: checks the options, writes the bundles, and reports which silos have not joined."""
 
 from __future__ import annotations
 
@@ -33,7 +33,11 @@ ALL_ADDRESSES = ("0.0.0.0", "::")
 
 
 def check_options(job: FederatedJob, listen: str, remote: Collection[str], port: int) -> None:
-    """Raises CliError."""
+    """Checks that ``--remote``, ``--listen`` and ``--port`` fit the job and each other.
+
+    Raises:
+        CliError: An option is invalid, or the address is not free.
+    """
     known = [silo.name for silo in job.spec.silos]
     for name in remote:
         if name not in known:
@@ -75,7 +79,11 @@ def bound_address(listen: str) -> tuple[str, int]:
 
 
 def host_and_port(option: str, given: str) -> tuple[str, int]:
-    """Raises CliError."""
+    """Parses the HOST:PORT value of an option.
+
+    Raises:
+        CliError: The value is not a host with a fixed port.
+    """
     try:
         host, port = address.parse(given, USUAL_PORT)
     except (address.AddressError, ValueError) as error:
@@ -94,7 +102,11 @@ def local_part(job: FederatedJob, remote: Collection[str]) -> FederatedJob:
 def check_local(
     job: FederatedJob, remote: Collection[str], data: Collection[str], rules: Collection[str], debugged: str
 ) -> None:
-    """Raises CliError for an option that concerns only a silo on another machine."""
+    """Refuses settings that would have to be applied to a silo on another machine.
+
+    Raises:
+        CliError: An option or a baseline concerns such a silo.
+    """
     read_here = {silo.dataset for silo in job.spec.silos if silo.name not in remote}
     for silo in job.spec.silos:
         if silo.name not in remote:

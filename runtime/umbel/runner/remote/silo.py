@@ -33,7 +33,11 @@ MOST_FILES = 5  # in an error
 
 
 def check_code(terms: SiloTerms, folder: Path) -> None:
-    """Raises CliError."""
+    """Checks that the folder has the same code as the run.
+
+    Raises:
+        CliError: A file differs or is missing.
+    """
     changed = changed_files(folder, terms.code)
     if changed:
         faults = [f"{name} {'differs' if (folder / name).exists() else 'is missing'}" for name in changed[:MOST_FILES]]
@@ -101,7 +105,11 @@ class RemoteSilo:
             raise CliError("the bundle's key or certificates are damaged; copy the file again") from None
 
     def check_server(self) -> None:
-        """Raises CliError if the run does not answer. A silo that is in the middle of the job waits for it instead."""
+        """Checks that the run's server answers. A silo in the middle of the job passes, and waits for the server.
+
+        Raises:
+            CliError: The server does not answer, or belongs to another run.
+        """
         fault = asyncio.run(self._try_server())
         address = self.bundle.address.partition("://")[2]
         if UNTRUSTED in fault:

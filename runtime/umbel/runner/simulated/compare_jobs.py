@@ -131,7 +131,11 @@ def _check_loads(client: str, path: Path) -> None:
 
 
 def _check_different(variants: Sequence[PreparedJob]) -> None:
-    """Raises CliError if a swept value has no effect, as rounds.updates has none beside a cohort."""
+    """Checks that every swept value changes the simulation. For example, rounds.updates has no effect beside a cohort.
+
+    Raises:
+        CliError: Two variants are the same simulation.
+    """
     seen: dict[str, PreparedJob] = {}
     for variant in variants:
         plan = variant.plans[0]

@@ -24,7 +24,14 @@ from umbel.sizing.machine import container_limit
 
 
 def check_plan(plan: SimulationPlan, *, local: bool = True) -> None:
-    """Raises CliError if the plan cannot be simulated. If the clients are ``local``, their data must be here."""
+    """Checks that the plan can be simulated.
+
+    Args:
+        local: Whether the clients run on this machine, which must then have their data.
+
+    Raises:
+        CliError: The plan cannot be simulated.
+    """
     spec = plan.job.spec
     if spec.continue_from is not None:
         raise CliError("spec.continueFrom: works only on a cluster; leave it out, or start from spec.model.initial")
@@ -86,7 +93,11 @@ def _paths(plan: SimulationPlan, name: str, path: str) -> list[Path]:
 
 
 def check_memory(plan: SimulationPlan, update_bytes: int) -> None:
-    """Raises CliError if a strategy that keeps every update of a round cannot fit into memory."""
+    """Checks that there is enough memory for a strategy that keeps every update of a round.
+
+    Raises:
+        CliError: The updates do not fit into memory.
+    """
     strategy = plan.job.spec.strategy
     cohort = plan.job.spec.rounds.updates or 0
     if plan.baseline or strategy.name not in SINGLE_UPDATES:

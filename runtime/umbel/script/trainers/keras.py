@@ -117,7 +117,11 @@ def _count_training_rows(count: int, validation_split: float) -> int:
 
 
 def _count_held_out(run: TrainerRun, call: dict[str, Any]) -> int:
-    """Returns the number of examples in a validation; 0 if there is none. ``call``: the arguments of `fit`."""
+    """Returns the number of validation examples, or 0 if there is no validation.
+
+    Args:
+        call: The arguments of `fit`.
+    """
     data = call.get("validation_data")
     if data is not None:
         rows = _get_countable_rows(data[0] if isinstance(data, tuple | list) else data)
@@ -199,7 +203,11 @@ class KerasMetrics:
 
 
 class KerasWeights(Weights):
-    """The weights of a Keras model during `fit`. ``callback``: one of its callbacks."""
+    """The weights of a Keras model during `fit`.
+
+    Args:
+        callback: One of the model's callbacks.
+    """
 
     def __init__(self, callback: Any) -> None:
         self._callback = callback

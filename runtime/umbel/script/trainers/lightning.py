@@ -91,7 +91,11 @@ def run_training(
 
 
 def _evaluate_each_model(run: TrainerRun, trainer: Any, arguments: dict[str, Any]) -> None:
-    """Takes the place of `fit` in a test silo. ``arguments``: those of `fit`."""
+    """Validates each of the job's models. This replaces `fit` in a test silo.
+
+    Args:
+        arguments: The arguments of `fit`.
+    """
     train_data = arguments.get("train_dataloaders")  # `fit` also takes a datamodule in this position
     datamodule = train_data if hasattr(train_data, "val_dataloader") else arguments.get("datamodule")
     while True:

@@ -43,7 +43,11 @@ class LoggedMetrics:
         return names
 
     def check_monitored(self, keys: Iterable[str]) -> None:
-        """Raises ScriptError unless the job pools each metric by which the trainer decides something."""
+        """Checks that the job pools every metric on which the trainer bases a decision.
+
+        Raises:
+            ScriptError: A monitored metric is not pooled.
+        """
         for key in keys:
             if not self.find_names([key]):
                 raise ScriptError(

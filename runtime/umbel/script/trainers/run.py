@@ -176,7 +176,11 @@ class TrainerRun(ScriptRun):
         self._finish_training()
 
     def check_ranks(self, used: int, remedy: str) -> None:
-        """Raises ScriptError unless the trainer uses exactly the ranks that the silo has started."""
+        """Checks that the trainer uses exactly the ranks that the silo has started.
+
+        Raises:
+            ScriptError: The numbers of ranks differ.
+        """
         if used != self._client.ranks:
             raise ScriptError(
                 f"the trainer's number of ranks is {used}, but Umbel has started {self._client.ranks} here (by --ranks "
@@ -193,7 +197,11 @@ class TrainerRun(ScriptRun):
         raise ScriptError(f"the {kind} examples cannot be counted; give their number, as in `attach(…, {which}=500)`")
 
     def start(self, weights: Weights, examples: int, monitored: Iterable[str] = (), keep: Sequence[Any] = ()) -> None:
-        """Describes the model, and waits for the first task. ``monitored``: the metrics that the trainer acts on."""
+        """Describes the model to the client, and waits for the first task.
+
+        Args:
+            monitored: The metrics on which the trainer bases decisions.
+        """
         self._kept = KeptObjects([*self._keep, *keep])
         weights.check_optimizers(self._keep)
         self._start(weights, examples, has_trainer=True)

@@ -246,10 +246,13 @@ def _check_counts(evaluate: Evaluate, example: Example, name: str) -> None:
 
 
 def _check_mean(evaluate: Evaluate, example: Example, name: str, mean: Any) -> None:
-    """Raises Unsupported unless ``mean`` is a mean over the examples that `evaluate` has got.
+    """Checks that ``mean`` is a mean over the examples that were passed to `evaluate`.
 
     An accuracy of 0.02 can be right for one example, such as an image with a label for each pixel. But it also comes
-    from a script that divides 2 right copies by the 100 rows of its dataset. That one returns 0.03 for 3 copies.
+    from a script that divides 2 correct copies by the 100 rows of its dataset. Such a script returns 0.03 for 3 copies.
+
+    Raises:
+        Unsupported: The metric has another divisor, or comes from other data.
     """
     with_extra_copy = _read_mean(evaluate(example(COPIES + 1)), name)
     if with_extra_copy is None or not _is_independent_of_copies(name, mean, with_extra_copy):

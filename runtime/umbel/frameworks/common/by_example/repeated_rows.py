@@ -15,7 +15,11 @@ MAX_ROWS = 1 << 40  # of one dataset
 
 
 def refuse_repeated_rows(dataset: Any, indices: Sequence[Any]) -> None:
-    """Raises Unsupported if `Subset` and `ConcatDataset` lead from several of the indices to one row."""
+    """Checks that `Subset` and `ConcatDataset` do not map several of the indices to the same row.
+
+    Raises:
+        Unsupported: A row is repeated.
+    """
     if not isinstance(dataset, data.Subset | data.ConcatDataset):
         return
     try:

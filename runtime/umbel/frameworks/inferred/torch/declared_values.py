@@ -23,7 +23,11 @@ KINDS = (
 
 
 def check(keep: object) -> None:
-    """Raises TypeError unless ``keep`` is a list of things that can be kept."""
+    """Checks that ``keep`` is a list of objects that can be carried between rounds.
+
+    Raises:
+        TypeError: It is not a list, or an element cannot be kept.
+    """
     if not isinstance(keep, list | tuple):
         raise TypeError(f"keep has the type {type(keep).__name__}; it must be a list, as in keep=[ema, counters]")
     for place, kept in enumerate(keep):

@@ -225,10 +225,14 @@ class OptimizersMadeInTrain:
             saving.follow_parameters(optimizer)
 
     def _refuse_foreign(self, optimizer: Optimizer, client: str) -> None:
-        """Raises Unsupported if the optimizer was made for another copy of the module.
+        """Checks that the optimizer was not made for another copy of the module.
 
-        A client has made it itself if it was the one that a simulation tries before round 1. If the optimizer also has
-        no state, the other clients can go on.
+        The client that a simulation tries out before round 1 may have made such an optimizer itself. If that optimizer
+        also has no state, the other clients can go on.
+
+        Raises:
+            Unsupported: The optimizer belongs to another copy. The error is Unsuitable unless the other clients can go
+                on.
         """
         module, user = _owners.get(optimizer, (self._identity, client))
         if module is not self._identity:
@@ -236,9 +240,12 @@ class OptimizersMadeInTrain:
             raise refusal(SHARED.format("an optimizer"))
 
     def _note_reuse(self, optimizer: Optimizer, client: str) -> None:
-        """Raises Unsupported if the script has one optimizer for each numbered client, and they have state.
+        """Records that a client reuses the optimizer, and refuses stateful optimizers kept per numbered client.
 
-        They all hold the same parameters, so Umbel could not tell which of them a stored state belongs to.
+        Such optimizers all hold the same parameters, so Umbel could not tell which of them a stored state belongs to.
+
+        Raises:
+            Unsuitable: The script has one optimizer for each numbered client, and the optimizers have state.
         """
         if self._only_user.get(optimizer) != client:
             self._only_user[optimizer] = None

@@ -1,4 +1,4 @@
-"""Looks after what a PyTorch script keeps beside its weights and optimizers.
+"""Manages the state that a PyTorch script keeps besides its weights and optimizers.
 
 It carries the module's attributes, GradScalers and what ``keep`` declares. The variables around `train` belong to the
 process, and may count for all silos of a simulation on purpose. So they are only compared, and named in a notice.
@@ -68,7 +68,11 @@ class ScriptVariables:
         return "optimizers and the module's numbers are saved with each round; declare more by federate(…, keep=[…])"
 
     def check(self, ctx: Context) -> None:
-        """Raises Unsupported if ``keep`` cannot be carried in this silo."""
+        """Checks that this silo can carry what ``keep`` declares.
+
+        Raises:
+            Unsupported: ``keep`` is used under DP-SGD, or with several ranks.
+        """
         if (self.names or self.objects) and not _can_carry(ctx):
             raise Unsupported(f"keep works neither under DP-SGD nor with several ranks; remove it, and {BY_ROUND}")
 

@@ -50,7 +50,11 @@ class ModuleGuard:
             yield
 
     def check(self) -> None:
-        """Raises Unsupported if anything but an optimizer has changed the module."""
+        """Checks that only an optimizer has changed the module.
+
+        Raises:
+            Unsupported: Something else has changed a parameter or a buffer.
+        """
         self._check_frozen(p for p in self._frozen if p.requires_grad)
         current = dict((*self._module.named_parameters(), *self._module.named_buffers()))
         for name, expected in self._expected.items():

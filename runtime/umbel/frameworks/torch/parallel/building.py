@@ -42,7 +42,11 @@ def distribute_module(module: nn.Module, wrap: Callable[[nn.Module], object], gr
 
 
 def _require_same_module(module: nn.Module, buffers: dict[str, Tensor], group: RankGroup) -> None:
-    """Raises Unsupported unless all ranks have the same names, shapes and types of tensors, and the same numbers."""
+    """Checks that the modules of all ranks agree in their tensors' names, shapes and types, and in numeric attributes.
+
+    Raises:
+        Unsupported: The modules differ.
+    """
     tensors = (*module.named_parameters(), *buffers.items())
     description = [f"{name} {tuple(tensor.shape)} {tensor.dtype} {tensor.requires_grad}" for name, tensor in tensors]
     # A number differs at a rank without weights, if the factory draws it or computes it from them.

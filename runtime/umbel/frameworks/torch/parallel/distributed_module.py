@@ -96,7 +96,11 @@ class DistributedModule(ManagedModule):
                     yield key, self._received_loss_weights.get(key, as_sent(full))
 
     def _require_equal_replicas(self) -> None:
-        """Raises Unsupported at all ranks if a replicated parameter differs between them."""
+        """Checks that each replicated parameter is the same at all ranks.
+
+        Raises:
+            Unsupported: A parameter differs. Every rank raises this error.
+        """
         samples = {
             name: tensor.detach().reshape(-1)[:: max(1, tensor.numel() // SAMPLE_SIZE)].cpu().clone()
             for name, tensor in self._tensors.items()

@@ -21,8 +21,13 @@ BACKENDS = {"cpu": "gloo", "cuda": "cpu:gloo,cuda:nccl", "xpu": "cpu:gloo,xpu:xc
 
 
 def check_devices(store: dist.Store, rank: int, size: int, device: torch.device) -> None:
-    """Raises Unsupported unless each rank has a GPU of its own, or none has any. Under a scheduler, only its UUID tells
-    one rank's ``cuda:0`` from another's."""
+    """Checks that each rank has a GPU of its own, or that no rank has a GPU.
+
+    GPUs are compared by UUID, because a scheduler may show different GPUs to the ranks as ``cuda:0``.
+
+    Raises:
+        Unsupported: There are fewer GPUs than ranks.
+    """
     device_id: object = "cpu"
     if device.type != "cpu":  # older versions of torch know no UUID of Intel's GPUs
         device_id = getattr(getattr(torch, device.type).get_device_properties(device), "uuid", rank)
