@@ -18,8 +18,10 @@ SECRET_BYTES = 32
 
 @dataclass(frozen=True, slots=True)
 class Blur:
-    """One party's source of factors. It stores the ``secret``, so that a repeated evaluation gets the same factors:
-    new ones could be averaged away."""
+    """One party's source of blur factors.
+
+    The ``secret`` is stored, so that a repeated evaluation gets the same factors. New factors could be averaged away.
+    """
 
     secret: bytes = field(default_factory=lambda: secrets.token_bytes(SECRET_BYTES), repr=False)
 

@@ -68,7 +68,7 @@ def examine_block(values: NDArray[Any], region: Region, max_abs: float) -> tuple
 
 
 def examine_rows(updates: NDArray[np.uint8], layout: Layout, max_abs: float) -> list[ValueCheck]:
-    """Check many small updates, one in each row. Only those with a large sum of squares are checked one by one."""
+    """Checks many small updates, one per row. Only updates with a large sum of squares are checked individually."""
     if len(updates) == 1 or not all(region.trained for region in layout.regions):
         return [examine(update, layout, max_abs) for update in updates]
     squares = np.zeros(len(updates))

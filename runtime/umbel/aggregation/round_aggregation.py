@@ -155,9 +155,10 @@ class RoundAggregation:
         return AdmittedUpdate(examples or facts.examples, rescale, self._ask_strategy(facts, rescale))
 
     def fold(self, update: NDArray[np.uint8], admitted: AdmittedUpdate) -> None:
-        """Add an update that has passed the checks, and overwrite its bytes.
+        """Adds an update that has passed the checks, and overwrites its bytes.
 
-        Raises StrategyError if its weight exceeds the strategy's own bound. The sum is unchanged then.
+        Raises:
+            StrategyError: The update's weight exceeds the strategy's own bound. The sum is unchanged.
         """
         admission = admitted.admission
         try:

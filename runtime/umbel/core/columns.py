@@ -88,10 +88,10 @@ class Columns:
         return ranks(names) if self._key == RANKS else names
 
     def take(self, silo: str, names: Sequence[str]) -> bool:
-        """Records a silo's names. Returns False if one of them has had another position.
+        """Records a silo's column names. Returns False if a name has had another position before.
 
-        After (age, weight), the names (weight, age) are a conflict. (Age, weight) are none, since no name has moved.
-        But then the silos do not agree, and the model is stored without names.
+        After (age, weight), the names (weight, age) are a conflict. (Age, weight) are not, since no name has moved. But
+        then the silos do not agree, and the model is stored without names.
         """
         if self.wanted and self._key == COLUMNS and has_other_order(self._saved, names):
             return False
@@ -123,7 +123,10 @@ class Columns:
         self._majority_lead += 1 if names == self._majority else -1
 
     def follow_majority(self) -> None:
-        """For a pool whose first round was abandoned: the fastest device may have had an odd order."""
+        """Adopts the majority's column order in a pool whose first round was abandoned.
+
+        The fastest device may have had an unusual order.
+        """
         if self._in_pool and not self._saved:
             self._reset()
             self._reference = self._majority

@@ -96,15 +96,19 @@ class JoinedJob:
 class TaskBatch:
     """One task for a batch of clients: which model they train or evaluate, and with which state.
 
-    ``model`` is the server's broadcast of ``version``, or one model for each client. ``shares`` says for each virtual
-    client which fraction of its training it has time for. ``parameters`` are the strategy's. ``states`` is empty if no
-    client keeps any. With ``training_loss``, the received model is measured first. `Difference` explains
-    ``buffer_values``. ``central`` means that the data are a simulation's test set, which belongs to no client.
+    The participant sets ``anchor``, ``correction``, ``plain_rate``, ``personal`` and ``after_step`` for one call of
+    `fit`. The first three are the fields of `GradientAdditions`, in the model's layout.
 
-    The participant sets the other fields for one call of `fit`. ``anchor``, ``correction`` and ``plain_rate`` are the
-    fields of `GradientAdditions`, in the model's layout. ``personal`` means that a personal model is trained, for which
-    the time may be up already. ``after_step`` gets a client's row and its tensors, and returns whether it has written
-    to them.
+    Attributes:
+        model: The server's broadcast of ``version``, or one model for each client.
+        shares: For each virtual client, the fraction of its training that it has time for.
+        parameters: The strategy's parameters.
+        states: The clients' states. Empty if no client keeps any state.
+        training_loss: Whether the received model is measured first.
+        buffer_values: See `Difference`.
+        central: Whether the data are a simulation's test set, which belongs to no client.
+        personal: Whether a personal model is trained, for which the time may already be up.
+        after_step: Gets a client's row and its tensors, and returns whether it has written to the tensors.
     """
 
     model: Bytes
@@ -148,14 +152,20 @@ class FailedCall:
 class TrainedBatch:
     """The results of training a `TaskBatch`, with one row or entry for each client.
 
-    ``models`` holds the trained models. If the job has whole replies, ``replies`` holds those instead, and with
-    int4 the encoded updates. ``done`` and ``planned`` are numbers of steps. ``scalars`` are the metrics that a client
-    sends with its update. ``gradients`` says whether its row holds gradients and not a model. ``states`` is what it
-    keeps if its update is committed.
+    The dicts have only the rows to which they apply.
 
-    The dicts have only the rows to which they apply. ``failed`` says why a client has no update. ``uncorrected`` names
-    the tensors to whose gradients the training has not added `TaskBatch.correction`. ``notes`` go to the server with
-    the update. ``remarks`` are for the person who runs a simulation.
+    Attributes:
+        models: The trained models.
+        done: The number of steps done.
+        planned: The number of steps planned.
+        scalars: The metrics that a client sends with its update.
+        gradients: Whether a client's row holds gradients instead of a model.
+        states: What a client keeps if its update is committed.
+        failed: Why a client has no update.
+        remarks: Messages for the person who runs a simulation.
+        replies: Replaces ``models`` if the job has whole replies. With int4, holds the encoded updates.
+        uncorrected: The tensors to whose gradients the training has not added `TaskBatch.correction`.
+        notes: Sent to the server with the update.
     """
 
     models: Bytes

@@ -288,7 +288,7 @@ class Attempt(TrainingTask):
         return moments if all_gone_at is None else [*moments, all_gone_at]
 
     def next_to_wrap_up(self) -> list[TrainingTask]:
-        """Returns this task and the oldest other one, of those whose members were not told to wrap up yet."""
+        """Returns this task and the oldest other task, among the tasks whose members were not told to wrap up yet."""
         oldest = next((task for task in self.other_tasks if not task.wrapped_up), None)
         return [task for task in (self, oldest) if task is not None and not task.wrapped_up]
 

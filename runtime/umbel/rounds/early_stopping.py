@@ -124,11 +124,11 @@ class EarlyStopping:
         return ""
 
     def _watch_loss(self, loss: float, top: float) -> None:
-        """Count a loss that is far above the best one.
+        """Counts a loss that is far above the best loss.
 
-        Near zero, a loss may be ten times the best one although the job is fine. Therefore a loss that is not higher
-        than the first one never counts. Any other loss at ``top`` of the declared range counts, because the true loss
-        may be much higher.
+        Near zero, a loss may be ten times the best loss although the job is fine. Therefore a loss that is not higher
+        than the first loss never counts. Any other loss at the ``top`` of the declared range counts, because the true
+        loss may be much higher.
         """
         if self.first is None or self.best is None:
             self.first = loss

@@ -211,7 +211,10 @@ class Engine:
 
 
 def _export_transient_state(state: State) -> dict[str, Any]:
-    """Call it while a commit is pending. ``training`` has the stragglers of buffered mode, with their tasks."""
+    """Returns the state that the snapshot lacks. Call this method while a commit is pending.
+
+    ``training`` has the stragglers of buffered mode, with their tasks.
+    """
     attempt = state.attempt
     training = []
     assert attempt is not None
@@ -223,7 +226,7 @@ def _export_transient_state(state: State) -> dict[str, Any]:
 
 
 def _restore_transient_state(state: State, data: Mapping[str, Any]) -> None:
-    """Call it on a new engine that has the snapshot of that commit."""
+    """Restores the result of `_export_transient_state` in a new engine that has the snapshot of the same commit."""
     state.at_target = set(data["atTarget"])
     state.evaluate_at_once = True
     # This stands in for the committed attempt. It only hands its stragglers to the next one, so it needs no quorum.

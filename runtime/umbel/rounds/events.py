@@ -283,8 +283,13 @@ class Resumed:
 
 @value
 class PreflightChanged:
-    """The silos whose preflight is ``running``, and those in which it has ``failed``, with the reason. Those that are
-    ``undebited`` have passed it, and wait for their ledgers."""
+    """The state of the silos' preflights has changed.
+
+    Attributes:
+        running: The silos whose preflight is running.
+        failed: The silos whose preflight has failed, with the reason.
+        undebited: The silos that have passed their preflight, and are waiting for their ledgers.
+    """
 
     running: frozenset[str]
     failed: Mapping[str, str]

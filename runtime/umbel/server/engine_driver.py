@@ -96,14 +96,14 @@ class EngineDriver:
         return self.coordinator.recorder.gains.complete_view(view)
 
     async def run(self) -> None:
-        """Do the queued steps until the job has ended and its state is saved, or until `stop`."""
+        """Runs the queued steps until the job has ended and its state is saved, or until `stop` is called."""
         self.feed(ev.Tick())
         while not self.finished.is_set() and (step := await self._steps.get()):
             await step()
             self._after_event()
 
     def stop(self) -> None:
-        """End `run` after the steps that are queued now. The next round's tasks are sent before a round is released."""
+        """Ends `run` after the steps queued so far. The next round's tasks are sent before a round is released."""
         self._loop.call_soon(self._steps.put_nowait, None)
 
     # ---- what members do
@@ -125,7 +125,7 @@ class EngineDriver:
         self._handled = asyncio.Event()
 
     def join(self, channel: Channel, declare: pb.Declare, features: tuple[str, ...] = ()) -> None:
-        """Tell the engine that a member has joined. If the job has ended, the member is told so."""
+        """Tells the engine that a member has joined. If the job has ended, the member is notified."""
         self.coordinator.receipts.claim(channel.silo, declare.receipt)
         if self.finished.is_set():
             self._sessions.finish_one(channel, self.farewell(channel.silo))

@@ -46,7 +46,7 @@ SPOOL_CHECK_BYTES = 640 * MIB  # torch with transformers takes about 450 MiB
 
 
 class InitialModelError(UmbelError):
-    """The error that there is no initial model. The text says why in one line."""
+    """No initial model is available. The message says why in one line."""
 
 
 class UnfitClient(InitialModelError):
@@ -198,8 +198,12 @@ def _spare_memory(job: FederatedJob) -> float:
 
 
 def without_app(found: LoadedModel, job: FederatedJob, fault: str) -> str:
-    """Returns the warning for a job that starts from a file although `initial` has failed. Raises InitialModelError if
-    its result could be wrong: only the plain mean treats weights and buffers alike."""
+    """Returns the warning for a job that starts from a file although `initial` has failed.
+
+    Raises:
+        InitialModelError: The job's result could be wrong, because only the plain mean treats weights and buffers
+            alike.
+    """
     if "spec.model.localParameters" in fault:
         raise InitialModelError(fault)
     if found.marked:

@@ -289,7 +289,7 @@ class JobServer:
             self._publication.output_failed(str(error))
 
     async def _flush(self) -> None:
-        """Publish the traffic once a minute while no round is open."""
+        """Publishes the traffic once a minute while no round is open."""
         while True:
             await asyncio.sleep(FLUSH_SECONDS)
             if self._driver.view().phase in ("Gathering", "Suspended", "Complete", "Failed"):

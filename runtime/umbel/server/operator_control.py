@@ -111,7 +111,10 @@ class OperatorControl:
         self._driver.feed(ev.QueuedChanged(silos))
 
     def set_starting(self, silos: frozenset[str]) -> None:
-        """Only the first round waits for them, so that a silo that approves late holds up nobody."""
+        """Sets the silos that are still starting.
+
+        Only the first round waits for these silos, so that a silo that approves late delays nobody.
+        """
         self._driver.feed(ev.StartingChanged(silos, first_round_only=True))
 
     def apply_edits(self, values: Mapping[str, float]) -> None:

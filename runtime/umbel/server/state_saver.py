@@ -92,7 +92,7 @@ class StateSaver:
         return False
 
     async def keep_best(self, record: RoundRecord, value: Mapping[str, Any]) -> None:
-        """If the disk has no room for a copy, the earlier model stays the best one."""
+        """Keeps a copy of a new best model. If the disk has no room for the copy, the earlier model stays the best."""
         try:
             path = await self.worker.run(self.best.keep, record.round, self.publication.model_path)
         except OSError as error:
@@ -105,7 +105,7 @@ class StateSaver:
         self.publication.checkpoint_failed("disk_full" if error.errno in FULL else "io_error")
 
     def round_ended(self) -> None:
-        """Traffic from here on belongs to the next round."""
+        """Closes the round's traffic counts. Later traffic belongs to the next round."""
         self._ended.append(self.traffic.take())
 
     async def publish(self, record: RoundRecord, state: SavedState) -> None:

@@ -96,7 +96,7 @@ class Membership:
     # ---- what happens to members
 
     def join(self, silo: str, session: int, examples: int, participations_left: int | None = None) -> int | None:
-        """Add a session. Returns the number of a session that has to end as replaced; it may be this one."""
+        """Adds a session. Returns the number of a replaced session that has to end, which may be the new session."""
         if session < self._newest.get(silo, session):
             return session
         old = self.sessions.get(silo)

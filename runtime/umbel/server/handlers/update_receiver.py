@@ -31,10 +31,12 @@ FIRST_FRAME_SECONDS = 40.0  # for older clients, whose first frame has 2 MiB; at
 
 
 class UpdateReceiver:
-    """The handler of the silos' uploads.
+    """The handler of the silos' uploads. Faults are names of the protocol's RejectReason.
 
-    There is one for each transport, and ``codec`` is the job's update codec over that transport: `Auto` means another
-    one over HTTP than over gRPC. Faults are names of the protocol's RejectReason.
+    Each transport has its own receiver.
+
+    Args:
+        codec: The job's update codec for that transport. `Auto` selects different codecs for HTTP and gRPC.
     """
 
     def __init__(
@@ -117,7 +119,7 @@ class UpdateReceiver:
     async def _fill(
         self, update: IncomingUpdate, frames: AsyncIterator[Bytes | pb.Commit], first_seconds: float
     ) -> str | None:
-        """Fill the buffer. Returns the fault, or None if length and digest are right."""
+        """Fills the buffer. Returns the fault, or None if the length and the digest are correct."""
         try:
             async with asyncio.timeout(first_seconds):
                 frame = await anext(frames, None)
@@ -137,7 +139,7 @@ class UpdateReceiver:
         return None if frame.digest == update.digest.digest() else "WRONG_DIGEST"
 
     async def _count(self, upload: Upload, header: pb.UpdateHeader, update: IncomingUpdate) -> pb.Ack:
-        """Check the values of a complete update, and give it to the engine. Returns the answer to the silo."""
+        """Checks the values of a complete update, passes the update to the engine, and returns the reply."""
         if header.codec == MASKED:
             return await self._count_masked(upload, header, update)
         await self._uploads.make_whole(upload.silo, update)
@@ -171,7 +173,7 @@ class UpdateReceiver:
         return await self._driver.take_update(arrival, header.receipt, counted)
 
     async def _count_masked(self, upload: Upload, header: pb.UpdateHeader, update: IncomingUpdate) -> pb.Ack:
-        """Only the silo could check the values."""
+        """Counts a masked update without checking its values, which only the silo can see."""
 
         def counted() -> None:
             self._traffic.residences.append(self._clock() - update.since)
@@ -201,9 +203,9 @@ class UpdateReceiver:
         return await self._driver.take_update(arrival, header.receipt, counted)
 
     def _refuse(self, upload: Upload, header: pb.UpdateHeader, fault: str) -> pb.Ack:
-        """Set the answer before the engine learns of the fault.
+        """Refuses an upload, and sets its reply before the engine learns of the fault.
 
-        The engine may then close the round, which ends every upload that has no answer yet.
+        The engine may then close the round, which ends every upload that has no reply yet.
         """
         upload.answer = TRY_AGAIN if fault == "TRUNCATED" else messages.ack("REJECTED", fault)
         return self._spoiled(upload.silo, header, fault)

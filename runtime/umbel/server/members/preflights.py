@@ -65,7 +65,11 @@ class Preflights:
             self._tell()
 
     def passed(self, silo: str) -> None:
-        """Call it before the engine hears that the silo has joined, or an earlier failure would end the job then."""
+        """Records that a silo has passed its preflight.
+
+        Call this method before the engine learns that the silo has joined. Otherwise an earlier failure would end the
+        job at that point.
+        """
         if self._failed.pop(silo, None):
             self._tell()
 

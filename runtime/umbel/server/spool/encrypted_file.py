@@ -70,7 +70,11 @@ class EncryptedFile:
         self._read_digest.reset()
 
     def read_into(self, buffer: Bytes) -> None:
-        """With the last byte, it checks that the disk has returned what was written. Raises SpoolError."""
+        """Reads and decrypts the next bytes. After the last byte, checks that the disk returned what was written.
+
+        Raises:
+            SpoolError: The read or the check failed.
+        """
         assert self._decryptor is not None, "`rewind` comes first"
         assert self._file is not None, "an update is not empty"
         try:

@@ -27,8 +27,11 @@ class BestModel:
         return {**board, "best": {**best, "path": str(self._folder / Path(best["path"]).name)}} if best else {**board}
 
     def keep(self, round: int, model: Path) -> Path:
-        """Copy the model of ``round``, and return the path. The best one until now stays for the moment. Raises
-        OSError."""
+        """Copies the model of ``round``, and returns the copy's path. The previous best model stays until `tidy`.
+
+        Raises:
+            OSError: The copy cannot be written.
+        """
         self._folder.mkdir(exist_ok=True)
         kept = self._folder / f"model-{round:06d}.safetensors"
         with files.beside(kept, durable=True) as temporary:
@@ -39,7 +42,7 @@ class BestModel:
         return kept
 
     def tidy(self, best: Mapping[str, Any]) -> None:
-        """Remove all copies except the best one. Call it once the state file names that one."""
+        """Removes all copies except the best model. Call this method once the state file names that model."""
         if best:
             for path in self._folder.glob("*model-*"):
                 if path.name != Path(best["path"]).name:

@@ -135,7 +135,11 @@ class CheckpointStore:
         strategy_state: Mapping[str, Array],
         state: Mapping[str, Any],
     ) -> CheckpointInfo:
-        """Write a checkpoint. Raises CheckpointError. Then the earlier checkpoints are as they were."""
+        """Writes a checkpoint.
+
+        Raises:
+            CheckpointError: The write failed. Earlier checkpoints are unchanged.
+        """
         final = self.directory / f"checkpoint-{round:06d}"
         temporary = self.directory / f".{final.name}.tmp"
         try:
@@ -172,8 +176,10 @@ class CheckpointStore:
         return json.dumps({**body, "seal": _seal(body)}).encode()
 
     def _put_in_place(self, temporary: Path, final: Path) -> None:
-        """Give the new checkpoint its name. An older one of the same round is moved aside until the new one is on
-        disk."""
+        """Gives the new checkpoint its final name.
+
+        An older checkpoint of the same round is moved aside until the new checkpoint is on disk.
+        """
         aside = self.directory / f".{final.name}.old"
         if final.exists():
             final.rename(aside)
@@ -203,7 +209,7 @@ class CheckpointStore:
                 raise CheckpointError("fenced", f"{self.directory} belongs to a server that started later")
 
     def _prune(self, newest: Path) -> None:
-        """Keep the newest checkpoint and the one before. Those of later rounds are damaged, and are removed too."""
+        """Keeps only the newest two checkpoints. Checkpoints of later rounds are damaged, and are removed too."""
         found = self._found()
         at = found.index(newest)
         for path in [*found[: max(0, at - 1)], *found[at + 1 :]]:
@@ -236,7 +242,11 @@ class CheckpointStore:
         return None
 
     def _read(self, path: Path, skipped: tuple[str, ...], mapped: bool) -> LoadedCheckpoint | None:
-        """Returns None if the checkpoint is damaged. Raises CheckpointError if it must not be used."""
+        """Reads one checkpoint, or returns None if it is damaged.
+
+        Raises:
+            CheckpointError: The checkpoint must not be used.
+        """
         try:
             body = _body_of(path)
             if body is None:

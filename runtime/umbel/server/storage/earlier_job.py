@@ -28,7 +28,11 @@ from umbel.tensors.layout import Layout
 
 
 def last_checkpoint(job: FederatedJob) -> tuple[LoadedCheckpoint, Path]:
-    """Also returns the earlier server's state folder. Raises CheckpointError."""
+    """Returns the earlier job's last checkpoint and its server's state folder.
+
+    Raises:
+        CheckpointError: The earlier job has no usable checkpoint.
+    """
     earlier = EarlierJob.from_environment()
     if earlier is None:
         remedy = "start from spec.model.initial" if job.spec.app.script else "use `umbel run --resume DIR --rounds N`"

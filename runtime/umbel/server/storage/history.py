@@ -70,7 +70,7 @@ class History:
             span *= 4
 
     def _write(self) -> None:
-        """Write the waiting records after the last complete line, over what a full disk has cut short."""
+        """Writes the waiting records after the last complete line, replacing any partial line left by a full disk."""
         with self._path.open("rb+") as file:
             file.truncate(self._size)
             file.seek(self._size)

@@ -35,8 +35,12 @@ AT_ONCE = (TOO_FEW_EXAMPLES, PREPARATION_FAILED)  # one silo can end a job so, w
 
 @dataclass(frozen=True, slots=True)
 class Attendance:
-    """Who was in the committed rounds. ``every`` is None before the first one. ``known`` is false if some rounds were
-    committed by a release that did not keep this."""
+    """Which silos took part in the committed rounds.
+
+    Attributes:
+        every: The silos that took part in every round, or None before the first round.
+        known: False if some rounds were committed by an Umbel release that did not record attendance.
+    """
 
     every: frozenset[str] | None = None
     some: frozenset[str] = frozenset()
@@ -118,7 +122,7 @@ class SiloTable:
             self.with_other_code.add(silo)
 
     def passed_preflight(self, silo: str) -> None:
-        """An earlier failure has been mended before any training."""
+        """Records a passed preflight: any earlier failure was fixed before training began."""
         self._ever_failed.pop(silo, None)
 
     def left(self, silo: str, session: int) -> None:

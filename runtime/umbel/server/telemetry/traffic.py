@@ -35,7 +35,7 @@ class Traffic:
     compressed: int = 0
 
     def count_compression(self) -> None:
-        """Call it only if enough silos are behind these updates."""
+        """Counts the bytes that zstd has saved. Call this method only if enough silos have sent these updates."""
         self.up = max(0, self.up - self.compressed)
         self.saved = self.saved + self.compressed
         self.compressed = 0

@@ -292,7 +292,7 @@ class Uploads:
             self._drop(silo, update)
 
     async def watch(self) -> None:
-        """Look for slow uploads again and again, until canceled."""
+        """Checks for slow uploads periodically, until canceled."""
         while True:
             await asyncio.sleep(CHECK_SECONDS)
             self.end_slow_upload()
