@@ -241,7 +241,7 @@ class RoundAggregation:
         accumulator = self.accumulator
         if not accumulator.members:
             out[...] = model
-            return RoundResult(True, 0, 0, 0.0)
+            return RoundResult(finite=True, members=0, examples=0, update_norm=0.0)
         sums = {name: float(total) for name, total in self._sums.items()}
         aggregate = Aggregate(accumulator.weight, accumulator.members, sums)
         means: MeanSource = accumulator
@@ -249,7 +249,14 @@ class RoundAggregation:
             assert isinstance(accumulator, Accumulator), "the manifest refuses the others"
             means = self._noise.means(accumulator, self._start)
         step = next_model(
-            model, self._down, means, self.strategy, aggregate, out, masters or {}, only_masters=self.only_masters
+            model,
+            down=self._down,
+            accumulator=means,
+            strategy=self.strategy,
+            aggregate=aggregate,
+            out=out,
+            masters=masters or {},
+            only_masters=self.only_masters,
         )
         self._sums.clear()
         if isinstance(accumulator, SingleUpdates):
@@ -259,7 +266,14 @@ class RoundAggregation:
             # Report a rounding error of more than 1 % of the mean update.
             self._departures[ROUNDING] = int(step.norm < 100 * self._estimate_rounding_error(aggregate))
         departures = {kind: count for kind, count in self._departures.items() if count > 0}
-        return RoundResult(step.finite, aggregate.members, self._examples, step.norm, step.changed, departures)
+        return RoundResult(
+            finite=step.finite,
+            members=aggregate.members,
+            examples=self._examples,
+            update_norm=step.norm,
+            changed=step.changed,
+            departures=departures,
+        )
 
     def _estimate_rounding_error(self, aggregate: Aggregate) -> float:
         """Returns the expected 2-norm of the mean update's rounding error. Each product is off by up to half a step."""

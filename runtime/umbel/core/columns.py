@@ -65,7 +65,9 @@ class Columns:
         """Does for an evaluation what `check_update` does for an update."""
         if not engine.awaits_evaluation(event.silo) or self.take(event.silo, event.columns):
             return None
-        return self._report_conflict(ev.Declined(event.silo, event.round, event.attempt, True, "OTHER_COLUMNS"), handle)
+        return self._report_conflict(
+            ev.Declined(event.silo, event.round, event.attempt, evaluation=True, reason="OTHER_COLUMNS"), handle
+        )
 
     def _report_conflict(self, dropout: ev.UpdateSpoiled | ev.Declined, handle: HandleEvent) -> do.Reject | None:
         if self._in_pool:

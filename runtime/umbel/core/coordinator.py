@@ -219,7 +219,7 @@ class Coordinator:
         spec = self._job.spec
         min_examples = spec.privacy.min_examples if spec.results.by_silo else 1  # see `EvaluationSums`
         if not min_examples <= event.examples <= spec.limits.max_examples:
-            self.handle(ev.Declined(event.silo, event.round, event.attempt, True, "BAD_EXAMPLES"))
+            self.handle(ev.Declined(event.silo, event.round, event.attempt, evaluation=True, reason="BAD_EXAMPLES"))
             return do.Reject(event.silo, "REJECTED", "BAD_EXAMPLES")
         if event.columns and (conflict := self.columns.check_evaluation(event, self.engine, self.handle)):
             return conflict

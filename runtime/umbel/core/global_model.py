@@ -322,7 +322,16 @@ class GlobalModel:
         scalars = {name: float(total / Fraction(sums.weight)) for name, total in self._scalar_sums.items()}
         model = vector_of(query.down, self.model)
         update = trained_mean(sums)
-        return Total(model, update, replies, sums.members, population, self._round, dict(query.tensor_slices), scalars)
+        return Total(
+            model=model,
+            update=update,
+            replies=replies,
+            members=sums.members,
+            population=population,
+            round=self._round,
+            tensors=dict(query.tensor_slices),
+            scalars=scalars,
+        )
 
 
 def master_dtype(dtype: str) -> np.dtype[Any]:

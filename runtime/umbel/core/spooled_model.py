@@ -72,7 +72,9 @@ class SpooledModel(GlobalModel):
         try:
             return super().advance(population, ())  # in synchronous mode, no update on an earlier model counts
         except SpoolError:
-            return RoundResult(False, self.aggregation.accumulator.members, 0, 0.0, readable=False)
+            return RoundResult(
+                finite=False, members=self.aggregation.accumulator.members, examples=0, update_norm=0.0, readable=False
+            )
         finally:
             self.discard()
 

@@ -184,7 +184,14 @@ class TrainedBatch:
     def before(cls, batch: TaskBatch, models: Bytes) -> TrainedBatch:
         """Returns the results before any training, to be filled in: no steps, no metrics, and the old states."""
         count = len(batch.silos)
-        return cls(models, [0] * count, [0] * count, [{}] * count, [False] * count, [*batch.states] or [{}] * count)
+        return cls(
+            models,
+            done=[0] * count,
+            planned=[0] * count,
+            scalars=[{}] * count,
+            gradients=[False] * count,
+            states=[*batch.states] or [{}] * count,
+        )
 
 
 class Measurement(NamedTuple):

@@ -220,21 +220,21 @@ class Attempt(TrainingTask):
         """
         enough = self.accepted >= self.quorum and self.accepted_examples >= settings.min_examples
         if enough and self.accepted >= self.goal:
-            return Verdict(True, "", False)
+            return Verdict(commit=True, reason="", deadline=False)
         if now >= self.deadline:
             reason = "" if enough else self._name_shortage(self.accepted, reasons.QUORUM_NOT_REACHED)
-            return Verdict(enough, reason, True)
+            return Verdict(commit=enough, reason=reason, deadline=True)
         if all_gone_at is not None and all_gone_at <= now:
             if enough:
-                return Verdict(True, "", False)
+                return Verdict(commit=True, reason="", deadline=False)
             if self._needs_absent_members(settings, membership):
                 return None
-            return Verdict(False, self._name_shortage(self.accepted, reasons.QUORUM_LOST), False)
+            return Verdict(commit=False, reason=self._name_shortage(self.accepted, reasons.QUORUM_LOST), deadline=False)
         if self.ended and self.training:  # the others' scripts may still end, or fail
             return None
         reachable = self.accepted + len(self.training)
         if reachable < self.quorum or self.accepted_examples + self.awaited_examples < settings.min_examples:
-            return Verdict(False, self._name_shortage(reachable, reasons.QUORUM_LOST), False)
+            return Verdict(commit=False, reason=self._name_shortage(reachable, reasons.QUORUM_LOST), deadline=False)
         return None
 
     def _needs_absent_members(self, settings: RoundSettings, membership: Membership) -> bool:
@@ -330,7 +330,15 @@ def new_attempt(
     participants = {silo: CohortMember(examples) for silo, examples in cohort.items()}
     if previous is not None:
         participants |= {silo: CohortMember(member.examples) for silo, member in previous.training.items()}
-    attempt = Attempt(round, number, deadline, deadline - settings.grace, goal, settings.quorum, participants)
+    attempt = Attempt(
+        round=round,
+        number=number,
+        deadline=deadline,
+        wrap_up_at=deadline - settings.grace,
+        goal=goal,
+        quorum=settings.quorum,
+        cohort=participants,
+    )
     attempt.timeout = settings.timeout
     if previous is not None:
         attempt.own_tasks = {silo: previous.get_task(silo) for silo in previous.training}

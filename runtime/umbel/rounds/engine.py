@@ -58,7 +58,7 @@ class Engine:
         self.epoch = epoch
         # The cache of `wake_at`, or None if it is out of date. The tuple is there since that time may be None too.
         self._wake: tuple[float | None] | None = (now,)
-        self._state = State(job, epoch, snapshot, members, now, masked)
+        self._state = State(job, epoch=epoch, snapshot=snapshot, members=members, now=now, masked=masked)
         self._saved_seconds = self._state.saved.active_seconds
 
     def handle(self, event: ev.Event, now: float) -> list[do.Action]:
@@ -231,7 +231,15 @@ def _restore_transient_state(state: State, data: Mapping[str, Any]) -> None:
     state.evaluate_at_once = True
     # This stands in for the committed attempt. It only hands its stragglers to the next one, so it needs no quorum.
     cohort = {silo: CohortMember(examples) for silo, examples, _ in data["training"]}
-    attempt = Attempt(state.saved.committed, state.saved.committed_attempt, state.now, state.now, 0, 0, cohort)
+    attempt = Attempt(
+        round=state.saved.committed,
+        number=state.saved.committed_attempt,
+        deadline=state.now,
+        wrap_up_at=state.now,
+        goal=0,
+        quorum=0,
+        cohort=cohort,
+    )
     attempt.closed_at = state.now
     attempt.continues = bool(cohort)
     tasks: dict[tuple[Any, ...], TrainingTask] = {}  # members that were invited together share one

@@ -204,7 +204,17 @@ class State:
         exact = self.settings.is_candidate(round - 1)
         ending = attempt.is_ending
         self.actions += [
-            do.SendTask(silo, sessions[silo].number, round, number, False, left, grace, exact or ending, ending)
+            do.SendTask(
+                silo,
+                session=sessions[silo].number,
+                round=round,
+                attempt=number,
+                evaluation=False,
+                seconds_left=left,
+                grace_seconds=grace,
+                exact=exact or ending,
+                ending=ending,
+            )
             for silo in silos
             if silo in sessions
         ]
@@ -219,7 +229,17 @@ class State:
             left = max(0.0, deadline - self.now)
             exact = self.settings.is_result(round) if evaluation else self.settings.is_candidate(round - 1)
             ending = bool(self.saved.ending) and not evaluation
-            task = do.SendTask(silo, session, round, attempt, evaluation, left, grace, exact or ending, ending)
+            task = do.SendTask(
+                silo,
+                session=session,
+                round=round,
+                attempt=attempt,
+                evaluation=evaluation,
+                seconds_left=left,
+                grace_seconds=grace,
+                exact=exact or ending,
+                ending=ending,
+            )
             self.actions.append(task)
 
     def send_wrap_up(self, silo: str, task: TrainingTask) -> None:
@@ -231,11 +251,23 @@ class State:
     def send_cancel(self, silo: str, round: int, attempt: int, *, evaluation: bool, repeats: bool = False) -> None:
         session = self.membership.session_number(silo)
         if session is not None:
-            self.actions.append(do.SendCancel(silo, session, round, attempt, evaluation, repeats))
+            self.actions.append(
+                do.SendCancel(silo, session, round=round, attempt=attempt, evaluation=evaluation, repeats=repeats)
+            )
 
     def send_extension(self, silo: str, round: int, attempt: int, deadline: float, *, evaluation: bool) -> None:
         session = self.membership.session_number(silo)
         if session is not None:
             grace = 0.0 if evaluation else self.settings.grace
             left = max(0.0, deadline - self.now)
-            self.actions.append(do.SendExtension(silo, session, round, attempt, evaluation, left, grace))
+            self.actions.append(
+                do.SendExtension(
+                    silo,
+                    session,
+                    round=round,
+                    attempt=attempt,
+                    evaluation=evaluation,
+                    seconds_left=left,
+                    grace_seconds=grace,
+                )
+            )

@@ -223,7 +223,15 @@ def _open_round(state: State) -> bool:
     state.unsaved = True
     previous = state.attempt if state.get_stragglers() else None
     test_silos = state.membership.select_test_silos() if state.saved.ending else {}
-    state.attempt = new_attempt(state.settings, round, number, goal, invited | test_silos, state.now, previous)
+    state.attempt = new_attempt(
+        state.settings,
+        round=round,
+        number=number,
+        goal=goal,
+        cohort=invited | test_silos,
+        now=state.now,
+        previous=previous,
+    )
     if not state.still_evaluating.isdisjoint(state.attempt.cohort):
         # A silo cannot train until its evaluation has ended, which its client allows for one more timeout. That must
         # not cost it this round.
@@ -346,7 +354,9 @@ def _close_attempt(state: State, attempt: Attempt, verdict: Verdict) -> None:
         state.outcomes = outcomes
         state.unmasking = state.masked
         if state.masked:
-            state.actions.append(do.Unmask(attempt.round, attempt.number, False, attempt.survivors()))
+            state.actions.append(
+                do.Unmask(attempt.round, attempt.number, evaluation=False, survivors=attempt.survivors())
+            )
         else:
             state.actions.append(do.Commit(attempt.round, attempt.number, outcomes))
         return
@@ -504,7 +514,9 @@ def _step_evaluating(state: State) -> bool:
         state.unmasking = state.masks_evaluations
         if state.unmasking:
             evaluation.masked = frozenset(evaluation.counted | evaluation.tested)
-            state.actions.append(do.Unmask(evaluation.round, evaluation.attempt, True, evaluation.masked))
+            state.actions.append(
+                do.Unmask(evaluation.round, evaluation.attempt, evaluation=True, survivors=evaluation.masked)
+            )
         else:
             state.actions.append(judging.close_evaluation(state, evaluation))
     else:

@@ -133,11 +133,11 @@ class EngineDriver:
         self.feed(
             ev.Joined(
                 channel.silo,
-                channel.number,
-                declare.num_examples,
-                declare.reconnected,
-                declare.participations_left,
-                FREE_REPEATS in features,
+                session=channel.number,
+                examples=declare.num_examples,
+                reconnected=declare.reconnected,
+                participations_left=declare.participations_left,
+                repeats_for_free=FREE_REPEATS in features,
             )
         )
 
@@ -243,7 +243,9 @@ class EngineDriver:
     def _task(self, action: do.SendTask) -> pb.ServerMessage:
         version, codec = self._form(action)
         digest = self.model.digest_of(version, codec)
-        message = messages.task(action, self._job, self.engine.epoch, self.strategy, digest, codec)
+        message = messages.task(
+            action, self._job, epoch=self.engine.epoch, strategy=self.strategy, model_digest=digest, model_codec=codec
+        )
         difference = self.model.difference_to(version)
         if difference is not None:
             message.task.model_difference.CopyFrom(difference)
@@ -262,7 +264,16 @@ class EngineDriver:
         spec = self._job.spec
         if spec.privacy.differential_privacy is not None:
             return pb.Preflight()
-        first = do.SendTask(silo, 0, 1, 0, False, self.engine.timeout, 0.0, True)
+        first = do.SendTask(
+            silo,
+            session=0,
+            round=1,
+            attempt=0,
+            evaluation=False,
+            seconds_left=self.engine.timeout,
+            grace_seconds=0.0,
+            exact=True,
+        )
         return pb.Preflight(task=self._task(first).task, evaluates=bool(spec.evaluation.every_rounds))
 
     def queue(self, step: Step) -> None:

@@ -128,29 +128,29 @@ async def initial_model(
     initial = job.spec.model.initial
     if initial.from_ != "Checkpoint":
         try:
-            made = await from_app(job, paths, temporary)
+            app_model = await from_app(job, paths, temporary)
         except InitialModelError as error:
             if job.spec.app.script and not isinstance(error, UnfitClient | ScriptRefused):
                 raise InitialModelError(f"{error}; {NO_GPU}") from None
             raise
-        assert made is not None, "it is not optional"
-        return made
-    with opened(str(initial.uri), folders, temporary) as found:
-        check_names(found, job)
-        if found.of_script and job.spec.app.script and not check:  # the silos compare it with their scripts' models
-            return found
-        memory = math.inf if check or needs_app(found, job) else _spare_memory(job)
+        assert app_model is not None, "it is not optional"
+        return app_model
+    with opened(str(initial.uri), folders, temporary) as file_model:
+        check_names(file_model, job)
+        if file_model.of_script and job.spec.app.script and not check:
+            return file_model  # the silos compare it with their scripts' models
+        memory = math.inf if check or needs_app(file_model, job) else _spare_memory(job)
         try:
-            app = await from_app(job, paths, temporary, found, memory)
+            app = await from_app(job, paths, temporary, file_model, memory)
         except UnfitClient:
             raise
         except InitialModelError as error:
-            print(f"umbel: {without_app(found, job, str(error))}", file=sys.stderr)
-            return replace(found, settings="")  # they are another job's
+            print(f"umbel: {without_app(file_model, job, str(error))}", file=sys.stderr)
+            return replace(file_model, settings="")  # they are another job's
         try:
-            model = fitted(found, app)
+            model = fitted(file_model, app)
         except InitialModelError as error:
-            if found.of_script:
+            if file_model.of_script:
                 raise InitialModelError(f"{error}, or write it again with `umbel initial`") from None
             raise
         if model.warning:
@@ -173,15 +173,15 @@ def check_names(found: LoadedModel, job: FederatedJob) -> None:
         remedy = "keep these, or write it again with `umbel initial`; to compare seeds, leave spec.model.initial out"
         raise InitialModelError(f"{model_uri.INITIAL}: was made with {found.of_script}; {remedy}")
     stored = found.names
-    own = names_in(job.spec.settings().common)
-    if found.columns and not own.features:  # they are compared with the silos' columns
+    declared = names_in(job.spec.settings().common)
+    if found.columns and not declared.features:  # they are compared with the silos' columns
         stored = replace(stored, features=())
     for kind in ("features", "classes"):
         names = getattr(stored, kind)
-        if names and names != getattr(own, kind):
+        if names and names != getattr(declared, kind):
             fault = f"the model of spec.model.initial has the {kind} {listed(names)}"
             raise InitialModelError(f"spec.data.{kind}: {fault}; declare these, in this order (see umbel.read_names)")
-    if stored.prepared_json not in ("", own.prepared_json):
+    if stored.prepared_json not in ("", declared.prepared_json):
         fault = "the model of spec.model.initial was trained with the result of its own preparation"
         raise InitialModelError(f"spec.prepare: {fault}; set it to {{fromModel: true}}")
 
@@ -255,17 +255,19 @@ def fitted(found: LoadedModel, app: LoadedModel | None) -> LoadedModel:
 def _in_types_of(app: LoadedModel, found: LoadedModel, given: Mapping[str, Array]) -> LoadedModel:
     """Fits a file that names its buffers. Those of older versions have the prefixes of wrappers in their names."""
     specs = {name: app.specs.get(name) or app.specs.get(WRAPPERS.sub("", name)) for name in given}
-    own = {name: spec[0] for name, spec in specs.items() if spec}
-    dtypes = {name: dtype for name, dtype in own.items() if is_float(np.dtype(dtype)) and is_float(given[name].dtype)}
+    app_dtypes = {name: spec[0] for name, spec in specs.items() if spec}
+    dtypes = {
+        name: dtype for name, dtype in app_dtypes.items() if is_float(np.dtype(dtype)) and is_float(given[name].dtype)
+    }
 
     def of(arrays: Mapping[str, Array], **more: Any) -> LoadedModel:
         buffers = [name for name in found.buffers if name in arrays]
         model = LoadedModel(arrays, buffers, found.frozen, columns=found.columns, **more)
         return replace(model, settings=app.settings, modules=app.modules)
 
-    warning = _unused({name: array for name, array in given.items() if name not in own}, replace(app, arrays={}))
+    warning = _unused({name: array for name, array in given.items() if name not in app_dtypes}, replace(app, arrays={}))
     earlier = of(given, in_file_precision=found)
-    return of({name: given[name] for name in own}, dtypes=dtypes, in_file_precision=earlier, warning=warning)
+    return of({name: given[name] for name in app_dtypes}, dtypes=dtypes, in_file_precision=earlier, warning=warning)
 
 
 def _unused(given: Mapping[str, Array], app: LoadedModel) -> str:
@@ -314,16 +316,16 @@ def opened(uri: str, folders: Iterable[Path] = (), temporary: Path | None = None
     with _scratch_in(temporary) as scratch:
         path = model_uri.fetch(uri, Path(scratch), folders)
         try:
-            found = read_safetensors(path)
+            file_model = read_safetensors(path)
         except ValueError as error:
             raise InitialModelError(f"{model_uri.INITIAL}: {error}") from None
-        yield found
+        yield file_model
 
 
 def from_file(uri: str, folders: Iterable[Path] = ()) -> LoadedModel:
     """Returns the model that `opened` yields."""
-    with opened(uri, folders) as found:
-        return found
+    with opened(uri, folders) as file_model:
+        return file_model
 
 
 def _scratch_in(folder: Path | None) -> tempfile.TemporaryDirectory[str]:
@@ -426,11 +428,13 @@ def read_safetensors(path: Path) -> LoadedModel:
     files = [path.parent / file for file in shards.read_index(path).shards] if shards.is_index(path.name) else [path]
     marked = "buffers" in metadata
     names = names_of_file(metadata)
-    found = LoadedModel(arrays, buffers, frozen, marked, aliases, files=tuple(files), specs=specs, names=names)
+    file_model = LoadedModel(arrays, buffers, frozen, marked, aliases, files=tuple(files), specs=specs, names=names)
     lists = {key: json.loads(metadata.get(f"umbel.{key}", "[]")) for key in ("tied", "all_names", "modules")}
-    found = replace(found, settings=metadata.get(SETTINGS, ""), **lists)
-    found = replace(found, expected=metadata.get("umbel.expected") == "true", of_script=metadata.get(OF_SCRIPT, ""))
-    return replace(found, columns=names.features) if COLUMNS in metadata else found
+    file_model = replace(file_model, settings=metadata.get(SETTINGS, ""), **lists)
+    file_model = replace(
+        file_model, expected=metadata.get("umbel.expected") == "true", of_script=metadata.get(OF_SCRIPT, "")
+    )
+    return replace(file_model, columns=names.features) if COLUMNS in metadata else file_model
 
 
 def _buffers(text: str, names: list[str]) -> list[str]:

@@ -74,11 +74,11 @@ def fault_of_app(stderr: str, status: int | None) -> str:
 
     This may be printed, since the child has never seen any data.
     """
-    before, found, fault = f"\n{stderr}".rpartition("\numbel: ")
-    written = (before if found else fault).strip("\n")
+    before, marker, fault = f"\n{stderr}".rpartition("\numbel: ")
+    written = (before if marker else fault).strip("\n")
     if written:
         print(written, file=sys.stderr)
-    if not found:
+    if not marker:
         how = describe_end(status) if status and status < 0 else f"ended with status {status}"
         return f"spec.app.client: the process that ran `initial` {how}"
     line = " ".join(fault.split())

@@ -133,7 +133,14 @@ class JobServer:
         start = self._start
         codec = codecs.named(self._job.spec.compression.model)
         allocate = start.spool.mapped if start.spool else None
-        served = ServedModel(model.query.broadcast, model.broadcast, start.round, self._members, codec, allocate)
+        served = ServedModel(
+            layout=model.query.broadcast,
+            buffer=model.broadcast,
+            version=start.round,
+            members=self._members,
+            codec=codec,
+            allocate=allocate,
+        )
         served.difference = lambda: model.difference
         served.needs_sha256 = aggregation_of(self._job).needs_sha256
         return served
@@ -164,7 +171,14 @@ class JobServer:
         publication = self._publication
         uploads = self._uploads
         self._saver = StateSaver(
-            start.store, model, self._model, best, publication, self._traffic, lambda: uploads.bytes_held, self._worker
+            store=start.store,
+            model=model,
+            served=self._model,
+            best=best,
+            publication=publication,
+            traffic=self._traffic,
+            bytes_held=lambda: uploads.bytes_held,
+            worker=self._worker,
         )
         if start.spool is not None:
             loop = asyncio.get_running_loop()
@@ -307,11 +321,11 @@ class JobServer:
         ports = await Ports.open(
             options,
             self._job,
-            self._members,
-            lambda job: self._service(job=job),
-            self._control,
-            self._exposition,
-            self._spare.window,
+            members=self._members,
+            service=lambda job: self._service(job=job),
+            control=self._control,
+            exposition=self._exposition,
+            window=self._spare.window,
         )
         ports.announce(options, driver.engine.epoch, self._log)
         driver.feed(ev.Tick())

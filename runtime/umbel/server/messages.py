@@ -188,10 +188,10 @@ def task(
 def committed(coordinator: Coordinator, silo: str) -> pb.Committed:
     receipt, round = coordinator.receipts.of(silo)
     recorder = coordinator.recorder
-    told = pb.Committed(receipt=receipt, round=round, best_round=recorder.best_round, published=recorder.published)
-    told.pooled_round, values = recorder.pooled
-    told.pooled.update(values)
-    return told
+    notice = pb.Committed(receipt=receipt, round=round, best_round=recorder.best_round, published=recorder.published)
+    notice.pooled_round, values = recorder.pooled
+    notice.pooled.update(values)
+    return notice
 
 
 def wrap_up(action: do.SendWrapUp) -> pb.ServerMessage:

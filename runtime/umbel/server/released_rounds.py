@@ -39,12 +39,12 @@ class ReleasedRounds:
         if record.is_initial:
             return replace(self, curve=curve, initial=record.to_json())
         return ReleasedRounds(
-            (*self.rounds, record.to_json())[-ROUNDS_KEPT:],
-            {"up": self.bytes["up"] + record.bytes_up, "down": self.bytes["down"] + record.bytes_down},
-            {phase: values[phase] or self.latest[phase] for phase in values},
-            record.best or self.best,
-            curve,
-            self.initial,
+            rounds=(*self.rounds, record.to_json())[-ROUNDS_KEPT:],
+            bytes={"up": self.bytes["up"] + record.bytes_up, "down": self.bytes["down"] + record.bytes_down},
+            latest={phase: values[phase] or self.latest[phase] for phase in values},
+            best=record.best or self.best,
+            curve=curve,
+            initial=self.initial,
         )
 
     def pooled_rounds(self) -> list[dict[str, Any]]:
@@ -67,7 +67,12 @@ class ReleasedRounds:
             return cls()
         curve = tuple(data["curve"]) if "curve" in data else curve_of(data["rounds"])
         return cls(
-            tuple(data["rounds"]), data["bytes"], data["latest"], data.get("best", {}), curve, data.get("initial", {})
+            rounds=tuple(data["rounds"]),
+            bytes=data["bytes"],
+            latest=data["latest"],
+            best=data.get("best", {}),
+            curve=curve,
+            initial=data.get("initial", {}),
         )
 
 

@@ -82,8 +82,8 @@ class ServedModel:
 
     def digest_of(self, version: int, codec: str = "") -> str:
         """Returns the digest of a version that is published or still in use, in the encoding that ``codec`` selects."""
-        found = self._earlier.get(version, self._broadcasts)
-        return found[codec].digest.hex() if found else ""
+        broadcasts = self._earlier.get(version, self._broadcasts)
+        return broadcasts[codec].digest.hex() if broadcasts else ""
 
     def difference_to(self, version: int) -> pb.ModelDifference | None:
         if version != self.version or codecs.INT4 not in self._broadcasts:
@@ -116,21 +116,21 @@ class ServedModel:
     async def publish(self, version: int) -> None:
         """Encode the buffer as ``version``. Frames that nobody needs any more are dropped first, to save memory."""
         self._drop_unused()
-        made = await asyncio.get_running_loop().run_in_executor(None, self._make, version)
+        broadcasts = await asyncio.get_running_loop().run_in_executor(None, self._make, version)
         async with self._ready:
             self.version = version
-            self._broadcasts = dict(made)
+            self._broadcasts = dict(broadcasts)
             self._digests = self._digests[1], self.digest
-            made.clear()  # the executor may still hold it, which would look like a running download
+            broadcasts.clear()  # the executor may still hold it, which would look like a running download
             self._ready.notify_all()
 
     def _make(self, version: int) -> dict[str, Broadcast]:
-        made = {}
+        broadcasts = {}
         for codec in self._codecs | {""}:
             data = codecs.encoded(codec, self.layout, self.buffer, self._allocate) if codec else self.buffer
-            made[codec] = frames.broadcast(version, data, self._frame_bytes, on_demand=self._on_demand(codec))
+            broadcasts[codec] = frames.broadcast(version, data, self._frame_bytes, on_demand=self._on_demand(codec))
             if self.needs_sha256:
-                made[codec] = replace(made[codec], sha256=hashlib.sha256(data.data).digest())
+                broadcasts[codec] = replace(broadcasts[codec], sha256=hashlib.sha256(data.data).digest())
         difference = self.difference()
         if difference is not None:
             if self._allocate is not None:  # a download may last until the next difference is made
@@ -138,8 +138,8 @@ class ServedModel:
                 copy[:] = difference
                 difference = copy
             on_demand = self._on_demand(codecs.INT4)
-            made[codecs.INT4] = frames.broadcast(version, difference, self._frame_bytes, on_demand=on_demand)
-        return made
+            broadcasts[codecs.INT4] = frames.broadcast(version, difference, self._frame_bytes, on_demand=on_demand)
+        return broadcasts
 
     async def fetch(self, version: int, codec: str = "") -> Broadcast | None:
         """Returns the published model once its frames are made, or an earlier one that is in use; None if there is no
@@ -148,5 +148,5 @@ class ServedModel:
             return self._earlier[version].get(codec)
         async with self._ready:
             await self._ready.wait_for(lambda: bool(self._broadcasts))
-        found = self._broadcasts.get(codec)
-        return found if found and found.version == version else None
+        broadcast = self._broadcasts.get(codec)
+        return broadcast if broadcast and broadcast.version == version else None

@@ -76,11 +76,11 @@ async def starting_state(
     modules: Sequence[str] = ()
     if loaded is None and job.spec.continue_from is not None:
         earlier = earlier_job.last_checkpoint(job)
-        initial = await _initial_state(job, store, paths, folders, spool, earlier[0].layout)
-        own = initial.down
+        initial = await _initial_state(job, store, paths=paths, folders=folders, spool=spool, earlier=earlier[0].layout)
+        initial_layout = initial.down
         modules = initial.modules
         del initial  # which frees its model
-        earlier_job.take_over(job, own, *earlier, store)
+        earlier_job.take_over(job, initial_layout, *earlier, store)
         skipped = earlier[0].skipped
         del earlier  # which unmaps its files
         loaded = store.load(mapped=spool is not None)
@@ -92,16 +92,16 @@ async def starting_state(
             model[:] = loaded.model
         return StartingState(
             store,
-            loaded.layout,
-            loaded.layout.update_layout(),
-            model,
-            loaded.info.round,
-            loaded.info,
-            loaded.strategy_state,
-            loaded.state,
-            skipped,
-            spool,
-            modules,
+            down=loaded.layout,
+            up=loaded.layout.update_layout(),
+            model=model,
+            round=loaded.info.round,
+            info=loaded.info,
+            strategy_state=loaded.strategy_state,
+            state=loaded.state,
+            skipped=skipped,
+            spool=spool,
+            modules=modules,
         )
     return await _initial_state(job, store, paths, folders, spool)
 

@@ -151,8 +151,8 @@ class FramesOnDemand(Sequence[bytes]):
         return len(self._pieces)
 
     def __getitem__(self, index: Any) -> Any:
-        found = self._pieces[index]
-        return tuple(map(data_frame, found)) if isinstance(index, slice) else data_frame(found)
+        selected = self._pieces[index]
+        return tuple(map(data_frame, selected)) if isinstance(index, slice) else data_frame(selected)
 
     def detach(self, allocate: Allocate | None = None) -> None:
         """Copies the data, so that the model may change.

@@ -140,10 +140,10 @@ class Authority:
         bundle."""
         directory.mkdir(parents=True, exist_ok=True, mode=0o700)
         trusted = directory / "ca.crt"
-        made = cls.generate(trusted.read_bytes() if trusted.exists() else b"")
-        write_private(directory / "ca.key", made.key_pem)
-        replace(trusted, made.bundle, mode=0o644)
-        return made
+        authority = cls.generate(trusted.read_bytes() if trusted.exists() else b"")
+        write_private(directory / "ca.key", authority.key_pem)
+        replace(trusted, authority.bundle, mode=0o644)
+        return authority
 
     @classmethod
     def generate(cls, older: bytes = b"") -> Authority:
@@ -205,11 +205,11 @@ class Authority:
 
         Raises ValueError if the request is malformed, has another kind of key, or was not signed by its own key.
         """
-        asked = x509.load_pem_x509_csr(request)
-        public = asked.public_key()
+        csr = x509.load_pem_x509_csr(request)
+        public = csr.public_key()
         if not isinstance(public, ec.EllipticCurvePublicKey) or not isinstance(public.curve, ec.SECP256R1):
             raise ValueError("the request's key is not ECDSA P-256")
-        if not asked.is_signature_valid:
+        if not csr.is_signature_valid:
             raise ValueError("the request is not signed by its own key")
         return _pem(self._sign(public, uri, (), hours))
 

@@ -17,13 +17,13 @@ def transport_for(url: str) -> Transport:
     Raises TransportError, which is not worth a retry, if no transport is registered or it cannot be imported.
     """
     scheme = urlsplit(url).scheme
-    found = {point.name: point for point in metadata.entry_points(group=ENTRY_POINTS)}
-    if scheme not in found:
-        known = ", ".join(f"{name}://" for name in sorted(found)) or "none"
+    entry_points = {point.name: point for point in metadata.entry_points(group=ENTRY_POINTS)}
+    if scheme not in entry_points:
+        known = ", ".join(f"{name}://" for name in sorted(entry_points)) or "none"
         raise TransportError(f"{url}: no transport for {scheme or 'no'}://; installed: {known}", retry=False)
     try:
-        return cast(Transport, found[scheme].load()())
+        return cast(Transport, entry_points[scheme].load()())
     except (ImportError, AttributeError) as error:
         raise TransportError(
-            f"{url}: transport {found[scheme].value} cannot be loaded: {error}", retry=False
+            f"{url}: transport {entry_points[scheme].value} cannot be loaded: {error}", retry=False
         ) from error

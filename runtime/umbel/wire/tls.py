@@ -140,18 +140,18 @@ class FreshContext:
             OSError: The files cannot be used. This includes ssl.SSLError.
         """
         self._files = files
-        self._stamps = self._look()
+        self._stamps = self._read_stamps()
         self.context = _context(files)
         self._newest = self.context
         self.context.sni_callback = self._choose
 
-    def _look(self) -> tuple[object, ...]:
+    def _read_stamps(self) -> tuple[object, ...]:
         return tuple(map(stamp, (self._files.certificate, self._files.key, self._files.authorities)))
 
     def _choose(self, handshake: ssl.SSLObject, name: str | None, listening: ssl.SSLContext) -> None:
         """Called by OpenSSL for every handshake, with or without a server name in it."""
         with contextlib.suppress(OSError):
-            stamps = self._look()
+            stamps = self._read_stamps()
             if stamps != self._stamps:
                 self._newest = _context(self._files)
                 self._stamps = stamps

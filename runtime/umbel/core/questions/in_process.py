@@ -100,13 +100,13 @@ def run_in_process(
     keeper = _InMemory(outcome, keep_saved, progress)
     context = ProgramContext(
         keeper,
-        copy.deepcopy(first.config if config is None else config),
-        first.seed,
-        copy.deepcopy(first.analysis),
-        first.min_examples,
-        first.min_cohort,
-        dict(state or {}),
-        list(respondents) if first.by_silo else (),
+        config=copy.deepcopy(first.config if config is None else config),
+        seed=first.seed,
+        analysis=copy.deepcopy(first.analysis),
+        min_examples=first.min_examples,
+        min_cohort=first.min_cohort,
+        state=dict(state or {}),
+        named_silos=list(respondents) if first.by_silo else (),
     )
     outcome.text = result_of(program, AskedSilos(len(silos), ask), context)
     outcome.warning = keeper.warning

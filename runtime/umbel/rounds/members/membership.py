@@ -100,7 +100,7 @@ class Membership:
         if session < self._newest.get(silo, session):
             return session
         old = self.sessions.get(silo)
-        self.sessions[silo] = ConnectedMember(session, examples, True, participations_left)
+        self.sessions[silo] = ConnectedMember(session, examples, eligible=True, participations_left=participations_left)
         self._newest[silo] = session
         self._absent_since.pop(silo, None)
         self._queued -= {silo}  # the report that it is queued is older than this session

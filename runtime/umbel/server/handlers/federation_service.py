@@ -58,7 +58,9 @@ class FederationService:
         self._traffic = traffic
         self._members = MemberCheck(driver.engine, uid, traffic)
         codec = codecs.named(job.spec.compression.updates)
-        self._updates = UpdateReceiver(codec, driver, uploads, traffic, executor, clock)
+        self._updates = UpdateReceiver(
+            codec=codec, driver=driver, uploads=uploads, traffic=traffic, executor=executor, clock=clock
+        )
         self._new_session = partial(
             TrainingSession,
             job=job,
@@ -110,12 +112,12 @@ class FederationService:
         metrics = metrics_of(report, self._metrics)
         event = ev.EvaluationArrived(
             silo,
-            report.epoch,
-            report.round,
-            report.attempt,
-            report.num_examples,
-            metrics,
-            tuple(report.columns),
-            tuple(report.baselines.items()),
+            epoch=report.epoch,
+            round=report.round,
+            attempt=report.attempt,
+            examples=report.num_examples,
+            metrics=metrics,
+            columns=tuple(report.columns),
+            baselines=tuple(report.baselines.items()),
         )
         return self._driver.take_evaluation(event)

@@ -122,7 +122,14 @@ class TrainingSession(MemberSession):
         strategy = self._driver.strategy
         config = self._settings.of(self._silo)
         message = messages.welcome(
-            version, self._job, self._uid, epoch, config, self._layouts, strategy.scalars, self._features
+            version=version,
+            job=self._job,
+            uid=self._uid,
+            epoch=epoch,
+            config=config,
+            layouts=self._layouts,
+            scalars=strategy.scalars,
+            features=self._features,
         )
         if any(tensor.buffer for tensor in self._layouts[0].tensors):
             message.welcome.weight = (self._job.spec.strategy.weights or {}).get(self._silo, int(strategy.uniform))

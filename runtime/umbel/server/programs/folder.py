@@ -44,10 +44,10 @@ class ProgramFolder:
         if not self._file.exists():
             return ProgramProgress()
         try:
-            found = json.loads(self._file.read_text("utf-8"))
-            uid = found["uid"]
-            saved = ProgramProgress(**found["saved"])
-            self.saved_silos = found.get("silos", None if saved.answered else {})
+            content = json.loads(self._file.read_text("utf-8"))
+            uid = content["uid"]
+            saved = ProgramProgress(**content["saved"])
+            self.saved_silos = content.get("silos", None if saved.answered else {})
         except (ValueError, TypeError, KeyError):
             raise StateLocked(
                 f"{self._file} is damaged; empty its folder to start the job from the beginning"

@@ -52,15 +52,15 @@ def result_of_model(job: FederatedJob, folders: Iterable[Path] = ()) -> str:
     """Returns the result for ``fromModel``. Raises InitialModelError or ModelUriError."""
     if job.spec.continue_from is not None:
         earlier = EarlierJob.from_environment()
-        found = earlier and kept_result(earlier.state)
+        prepared_json = earlier and kept_result(earlier.state)
         source = f"job {job.spec.continue_from}"
     else:
         with initial_model.opened(str(job.spec.model.initial.uri), folders) as model:
-            found = model.names.prepared_json
+            prepared_json = model.names.prepared_json
             source = "the file of spec.model.initial"
-    if not found:
+    if not prepared_json:
         raise initial_model.InitialModelError(f"spec.prepare.fromModel: {source} has no preparation; leave it out")
-    return found
+    return prepared_json
 
 
 class PreparationDriver(QuestionDriver):

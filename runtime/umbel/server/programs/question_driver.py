@@ -212,9 +212,17 @@ class QuestionDriver:
                 subject = subject_of(question.answers.name, self._payload)
                 silos = self.engine.silos
                 patience = self.engine.timeout
-                self._sum = AnswerSum(self._uid, token, subject, silos, self._send_step, time.monotonic(), patience)
+                self._sum = AnswerSum(
+                    uid=self._uid,
+                    token=token,
+                    subject=subject,
+                    silos=silos,
+                    send=self._send_step,
+                    now=time.monotonic(),
+                    patience=patience,
+                )
         inline = self._payload if len(self._payload) <= INLINE_PAYLOAD else b""
-        asked = pb.Question(
+        question_message = pb.Question(
             epoch=self.epoch,
             number=question.number,
             attempt=question.attempt,
@@ -224,4 +232,4 @@ class QuestionDriver:
         )
         for silo in due:
             self._traffic.down += len(inline)
-            self._channels[silo].send(pb.ServerMessage(question=asked))
+            self._channels[silo].send(pb.ServerMessage(question=question_message))

@@ -74,7 +74,14 @@ class QuestionSession(MemberSession):
                 self._traffic.up += len(sent.body)
                 answer = read_answer(sent.body, sent.reason, sent.detail)
                 failure = failures.from_message(sent.failure)
-                self._driver.take(channel.silo, sent.epoch, sent.number, sent.attempt, answer, failure)
+                self._driver.take(
+                    channel.silo,
+                    epoch=sent.epoch,
+                    number=sent.number,
+                    attempt=sent.attempt,
+                    answer=answer,
+                    failure=failure,
+                )
             case "sum":
                 self._driver.take_step(channel.silo, message.sum)
             case _:

@@ -125,13 +125,23 @@ class ProgramServer:
         options = self._options
         job = self._job
         settings = self._settings
-        service = QuestionService(job, options.uid, settings, driver, self._sessions, self._traffic, self._new_session)
+        service = QuestionService(
+            job,
+            uid=options.uid,
+            settings=settings,
+            driver=driver,
+            sessions=self._sessions,
+            traffic=self._traffic,
+            new_session=self._new_session,
+        )
 
         def exposition(expires: float | None) -> bytes:
             self._publication.answered(self._saved.answered)
             return self._publication.exposition(driver.view(), self._sessions.earliest_expiry(), expires)
 
-        return await Ports.open(options, job, len(job.spec.silos), lambda _: service, control, exposition)
+        return await Ports.open(
+            options, job, members=len(job.spec.silos), service=lambda _: service, control=control, exposition=exposition
+        )
 
     async def _run(self, driver: QuestionDriver) -> None:
         work = (self._program.run(driver), self._keep_time(driver), driver.ended.wait())

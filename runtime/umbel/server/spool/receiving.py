@@ -22,7 +22,9 @@ class IncomingFile(IncomingUpdate):
     def __init__(self, token: Token, length: int, folder: SpoolFolder, now: float) -> None:
         self.file = folder.encrypted(length)
         self._folder = folder
-        super().__init__(token, np.empty(0, np.uint8), 0, now, now, None, digest=self.file.digest)
+        super().__init__(
+            token, buffer=np.empty(0, np.uint8), start=0, since=now, last_byte=now, memory=None, digest=self.file.digest
+        )
 
     @property
     def length(self) -> int:

@@ -203,16 +203,16 @@ class CheckpointStore:
         Raises:
             CheckpointError: The newest checkpoint has a later epoch.
         """
-        for path in self._found()[-1:]:
+        for path in self._list_checkpoints()[-1:]:
             body = _body_of(path)
             if body is not None and body["epoch"] > self._epoch:
                 raise CheckpointError("fenced", f"{self.directory} belongs to a server that started later")
 
     def _prune(self, newest: Path) -> None:
         """Keeps only the newest two checkpoints. Checkpoints of later rounds are damaged, and are removed too."""
-        found = self._found()
-        at = found.index(newest)
-        for path in [*found[: max(0, at - 1)], *found[at + 1 :]]:
+        checkpoints = self._list_checkpoints()
+        at = checkpoints.index(newest)
+        for path in [*checkpoints[: max(0, at - 1)], *checkpoints[at + 1 :]]:
             shutil.rmtree(path, ignore_errors=True)
 
     # ---- reading
@@ -227,7 +227,7 @@ class CheckpointStore:
             CheckpointError: All checkpoints are damaged. A job must not start over unnoticed.
         """
         skipped: list[str] = []
-        for path in reversed(self._found()):
+        for path in reversed(self._list_checkpoints()):
             loaded = self._read(path, tuple(skipped), mapped)
             if loaded is not None:
                 self._current = path
@@ -270,7 +270,9 @@ class CheckpointStore:
                 return None
             raise CheckpointError("io_error", f"{path} cannot be read: {error.strerror}") from None
         info = CheckpointInfo(body["round"], path / MODEL, digests[MODEL], written)
-        return LoadedCheckpoint(info, layout, model, arrays, body["state"], skipped)
+        return LoadedCheckpoint(
+            info=info, layout=layout, model=model, strategy_state=arrays, state=body["state"], skipped=skipped
+        )
 
     def _check_owner(self, body: Mapping[str, Any]) -> None:
         where = self.directory
@@ -287,7 +289,7 @@ class CheckpointStore:
                 f"lost; write {body['epoch']} into it",
             )
 
-    def _found(self) -> list[Path]:
+    def _list_checkpoints(self) -> list[Path]:
         """Returns the folders of the checkpoints, oldest first."""
         numbered = ((NAME.fullmatch(path.name), path) for path in self.directory.iterdir())
         return [path for _, path in sorted((int(match[1]), path) for match, path in numbered if match)]

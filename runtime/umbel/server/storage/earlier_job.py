@@ -80,9 +80,9 @@ def take_over(
     if has_other_order(loaded.state, declared):
         remedy = "list them in spec.data.features as its DataFrames had them"
         raise _refusal(f"job {job.spec.continue_from} was trained on columns in another order; {remedy}")
-    own = store.directory.parent
+    state_folder = store.directory.parent
     for source in (*earlier.glob("history.jsonl"), *earlier.glob("best/model-*")):
-        copy = own / source.relative_to(earlier)
+        copy = state_folder / source.relative_to(earlier)
         copy.parent.mkdir(exist_ok=True)
         with files.beside(copy, durable=True, mark="earlier") as temporary:
             shutil.copyfile(source, temporary)
@@ -98,7 +98,7 @@ def take_over(
     saved.reopen()
     state = {**loaded.state, "engine": saved.to_json(), "settings": state_settings(job)}
     best = state.get("board", {}).get("best")
-    if best and not _is_intact(own / "best", best):
+    if best and not _is_intact(state_folder / "best", best):
         print("umbel: spec.continueFrom: the best model is damaged, so a new one is chosen", file=sys.stderr)
         state["board"] = {**state["board"], "best": {}}
     with_own_settings = replace(loaded.layout, settings=layout.settings)

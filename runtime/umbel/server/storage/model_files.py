@@ -39,12 +39,12 @@ def _read_shards(path: Path) -> tuple[dict[str, Array], Mapping[str, str]]:
     arrays = dict[str, Array]()
     for file, names in index.shards.items():
         try:
-            found, _ = _read_file(path.parent / file)
+            shard_arrays, _ = _read_file(path.parent / file)
         except ValueError as error:
             raise ValueError(f"the shard {file!r}: {error}") from None
-        differing = sorted(found.keys() ^ set(names))
+        differing = sorted(shard_arrays.keys() ^ set(names))
         if differing:
             fault = f"{path.name} and the shard {file!r} disagree on whether it holds {differing[0]!r}"
             raise ValueError(f"{fault}; use the index and the shards of one checkpoint")
-        arrays |= found
+        arrays |= shard_arrays
     return arrays, index.metadata

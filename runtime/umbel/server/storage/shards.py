@@ -36,9 +36,9 @@ def entry_of_folder(has: Callable[[str], bool]) -> str:
     Raises:
         ValueError: The folder has neither a model file nor an index.
     """
-    found = next(filter(has, IN_A_FOLDER), None)
-    if found:
-        return found
+    entry = next(filter(has, IN_A_FOLDER), None)
+    if entry:
+        return entry
     remedy = "write it with `save_pretrained`, or name a safetensors file or index in it"
     raise ValueError(f"this folder has neither {' nor '.join(IN_A_FOLDER)}; {remedy}")
 

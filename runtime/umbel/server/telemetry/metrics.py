@@ -47,7 +47,7 @@ class ServerMetrics:
         register_resource_metrics(self.registry)
         self._constant = dict(zip(CONSTANT, (namespace, job), strict=True))
         self._metric_names = tuple(metric_names)
-        self._made = {name: self._make(name, declared) for name, declared in METRICS.items()}
+        self._collectors = {name: self._make(name, declared) for name, declared in METRICS.items()}
         labels = {label: value for label, (value,) in METRICS["fl_build_info"].labels.items()}
         self.set("fl_build_info", 1, **labels)
 
@@ -56,10 +56,10 @@ class ServerMetrics:
             raise LabelError(f"{name}: labels {sorted(declared.labels)} are not all allowed")
         names = [*self._constant, *declared.labels]
         more = {"buckets": SECONDS} if declared.kind == "histogram" else {}
-        made = KINDS[declared.kind](name, declared.help, names, registry=self.registry, **more)
+        collector = KINDS[declared.kind](name, declared.help, names, registry=self.registry, **more)
         for combination in [] if declared.when_known else itertools.product(*self._values(declared)):
-            made.labels(*self._constant.values(), *combination)
-        return made
+            collector.labels(*self._constant.values(), *combination)
+        return collector
 
     def _values(self, declared: DeclaredMetric) -> list[tuple[str, ...]]:
         return [values or self._metric_names for values in declared.labels.values()]
@@ -77,12 +77,12 @@ class ServerMetrics:
         return [*self._constant.values(), *(labels[label] for label in declared.labels)]
 
     def _child(self, name: str, **labels: str) -> Any:
-        return self._made[name].labels(*self._series(name, labels))
+        return self._collectors[name].labels(*self._series(name, labels))
 
     def _remove(self, name: str, **labels: str) -> None:
         series = self._series(name, labels)
         with contextlib.suppress(KeyError):  # prometheus-client 0.21 raises it for a series that does not exist
-            self._made[name].remove(*series)
+            self._collectors[name].remove(*series)
 
     # ---- metrics that may change at any time
 
@@ -110,7 +110,7 @@ class ServerMetrics:
         series = self._series(name, labels)
         if METRICS[name].buffered:
             raise LabelError(f"{name} moves only when a round is published")
-        return self._made[name].labels(*series)
+        return self._collectors[name].labels(*series)
 
     def text(self) -> bytes:
         return generate_latest(self.registry)

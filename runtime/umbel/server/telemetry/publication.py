@@ -292,8 +292,8 @@ class Publication:
 def _privacy(job: FederatedJob) -> dict[str, Any]:
     masks = job.spec.privacy.secure_aggregation
     noise = job.spec.privacy.differential_privacy
-    said: dict[str, Any] = {"secureAggregation": masks} if masks else {}
-    return said | ({"unit": noise.unit, "delta": noise.delta, "budget": noise.epsilon} if noise else {})
+    summary: dict[str, Any] = {"secureAggregation": masks} if masks else {}
+    return summary | ({"unit": noise.unit, "delta": noise.delta, "budget": noise.epsilon} if noise else {})
 
 
 def _spent(view: View) -> dict[str, float]:

@@ -43,12 +43,12 @@ class MlflowTracker:
         known = client.get_experiment_by_name(experiment)
         experiment_id = known.experiment_id if known else client.create_experiment(experiment)
         earlier = client.search_runs([experiment_id], f"tags.`{UID}` = '{run.uid}'")
-        found = earlier[0] if earlier else client.create_run(experiment_id, tags={UID: run.uid}, run_name=run.name)
-        self._id = found.info.run_id
-        self._logged = int(found.data.tags.get(LAST_ROUND, -1))
+        mlflow_run = earlier[0] if earlier else client.create_run(experiment_id, tags={UID: run.uid}, run_name=run.name)
+        self._id = mlflow_run.info.run_id
+        self._logged = int(mlflow_run.data.tags.get(LAST_ROUND, -1))
         client.update_run(self._id, status="RUNNING")
         settings = {_key(key): value[:LONGEST_VALUE] for key, value in run.settings.items()}
-        new = settings.keys() - found.data.params.keys()  # MLflow refuses to change a parameter
+        new = settings.keys() - mlflow_run.data.params.keys()  # MLflow refuses to change a parameter
         client.log_batch(self._id, params=[self._entities.Param(key, settings[key]) for key in new])
 
     def log(self, points: Sequence[TrackedRound]) -> None:

@@ -239,7 +239,9 @@ class Uploads:
         memory = self._memory
         buffer = await memory.acquire(upload.silo, upload.length, turn)
         now = self._clock()
-        return IncomingUpdate(upload.token, buffer, len(buffer) - upload.length, now, now, memory)
+        return IncomingUpdate(
+            upload.token, buffer, start=len(buffer) - upload.length, since=now, last_byte=now, memory=memory
+        )
 
     async def make_whole(self, silo: str, update: IncomingUpdate) -> None:
         """Moves a complete update to the end of a buffer in which it can be decoded, unless it is in one."""

@@ -32,14 +32,14 @@ def server_credentials(files: Credentials) -> grpc.ServerCredentials:
             [(files.key.read_bytes(), files.certificate.read_bytes())], files.authorities.read_bytes()
         )
 
-    def look() -> tuple[object, ...]:
+    def read_stamps() -> tuple[object, ...]:
         return tuple(map(stamp, (files.key, files.certificate, files.authorities)))
 
-    seen = [look()]
+    seen = [read_stamps()]
 
     def fetch() -> grpc.ServerCertificateConfiguration | None:
         try:
-            now = look()
+            now = read_stamps()
             if now == seen[0]:
                 return None
             configuration = read()

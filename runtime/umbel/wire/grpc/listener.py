@@ -107,8 +107,8 @@ class GrpcListener:
         peer = context.auth_context()
         names = peer.get("x509_subject_alternative_name", ())
         uris = peer.get("peer_uri", ())
-        told = dict(context.invocation_metadata() or ())
-        device = str(told.get(identity.DEVICE, ""))
+        call_metadata = dict(context.invocation_metadata() or ())
+        device = str(call_metadata.get(identity.DEVICE, ""))
         return identity.member_of(list(names), list(uris), self._limits.trust_domain, device)
 
     async def _caller(self, context: Context) -> str:

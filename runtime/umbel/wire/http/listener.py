@@ -174,8 +174,10 @@ class HttpListener:
         number = names[1]
         if not (seconds.isdecimal() and number.isdecimal() and len(seconds) < 4 and len(number) < 20):
             raise Refusal("INVALID_ARGUMENT", "the message's number and ?wait= are integers")
-        asked = self._sessions.find((silo, names[0])).message(int(number), min(int(seconds), LONGEST_WAIT_SECONDS))
-        message = await asked
+        next_message = self._sessions.find((silo, names[0])).message(
+            int(number), min(int(seconds), LONGEST_WAIT_SECONDS)
+        )
+        message = await next_message
         response = web.Response(status=204) if message is None else _protobuf(message)
         response.headers[WAIT] = str(min(ADVISED_WAIT_SECONDS, max(WAIT_SECONDS, self._sessions.silos // QUESTIONS)))
         return response

@@ -177,10 +177,10 @@ class ServerSessions:
 
     def find(self, key: Key) -> ServerSession:
         """Returns an open session. Raises Refusal if it has ended."""
-        found = self._open.get(key)
-        if found is None:
+        session = self._open.get(key)
+        if session is None:
             raise Refusal("ABORTED", "the session has ended")
-        return found
+        return session
 
     @contextlib.contextmanager
     def transfer(self, silo: str) -> Iterator[None]:
