@@ -353,7 +353,7 @@ def compare(
     """
     check_not_importing("umbel.compare")
     machines = _machines(workers, engine)
-    told = set[str]()
+    reported_faults = set[str]()
     others = read_baselines(baselines if isinstance(baselines, str) else ",".join(baselines))
     prepared = read_jobs(_sources(jobs), settings, _seeds(seeds, settings), others, points(sweep or {}), option="")
     goal = None if target is None else read_target(str(target), [entry.job for entry in prepared.values()])
@@ -362,7 +362,9 @@ def compare(
         if not quiet:
             print(title, flush=True)
         with directory.held():
-            return run_simulation(directory, plan, QuietPresenter() if quiet else PlainPresenter(), machines, told)
+            return run_simulation(
+                directory, plan, QuietPresenter() if quiet else PlainPresenter(), machines, reported_faults
+            )
 
     comparing = ComparisonRunner(prepared, goal, Path(out) if out else None, local=not machines.dask)
     complete = comparing.run(simulate_one)

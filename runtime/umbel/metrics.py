@@ -225,7 +225,13 @@ def dice_by_case(
         0.75
     """
     values = metric_counts.by_case(
-        "dice_by_case", labels, predictions, num_classes, label, include_background, ignore_empty
+        "dice_by_case",
+        labels,
+        predictions,
+        classes=num_classes,
+        label=label,
+        background=include_background,
+        ignore_empty=ignore_empty,
     )
     return mean(values)
 
@@ -257,7 +263,13 @@ def iou_by_case(
         0.75
     """
     values = metric_counts.by_case(
-        "iou_by_case", labels, predictions, num_classes, label, include_background, ignore_empty
+        "iou_by_case",
+        labels,
+        predictions,
+        classes=num_classes,
+        label=label,
+        background=include_background,
+        ignore_empty=ignore_empty,
     )
     return mean(values)
 

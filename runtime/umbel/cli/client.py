@@ -188,7 +188,14 @@ def client_command(
     # The user's code may run in another directory.
     state = state.absolute()
     paths = tuple(map(os.path.abspath, paths))
-    setup = ClientSetup(reference, silo, str(state), dataset, str(data.absolute()) if data else None, paths)
+    setup = ClientSetup(
+        client=reference,
+        silo=silo,
+        state=str(state),
+        dataset=dataset,
+        data=str(data.absolute()) if data else None,
+        paths=paths,
+    )
     setup = replace(setup, table=_table_settings(table))
     approved = None if privacy is None else privacy_file.read(privacy)
     setup = replace(setup, shares_exceptions=share_exceptions and not (approved and approved.terms.noise))
@@ -200,9 +207,26 @@ def client_command(
     connect = _connector(server, credentials, server_host)
     rest = Rest(state, server_name or server)
     options = ClientOptions(
-        where, rank_host, reports, token, stop_seconds, guard, rest, allow_old_encoding, ranks, weight or 0
+        place=where,
+        rank_host=rank_host,
+        reports=reports,
+        token=token,
+        stop_seconds=stop_seconds,
+        guard=guard,
+        rest=rest,
+        old_encoding=allow_old_encoding,
+        local_ranks=ranks,
+        weight=weight or 0,
     )
-    return run_client(setup, algorithm, scratch, connect, credentials, approved, options)
+    return run_client(
+        setup,
+        algorithm=algorithm,
+        scratch=scratch,
+        connect=connect,
+        credentials=credentials,
+        approved=approved,
+        options=options,
+    )
 
 
 def _connector(server: str, credentials: Credentials | None, server_name: str) -> Connect:

@@ -172,7 +172,16 @@ async def _take_part(
             if ended:
                 return ended
             check = CodeCheck.if_asked(setup.client, setup.paths)
-            member = TrainingMember(code, connect, None, options.guard, options.rest, protection, options.weight, check)
+            member = TrainingMember(
+                code,
+                connect,
+                timing=None,
+                guard=options.guard,
+                rest=options.rest,
+                protection=protection,
+                weight=options.weight,
+                code_check=check,
+            )
             return await member.run(), code.job_uid
 
         if options.place.size == options.local_ranks == 1:

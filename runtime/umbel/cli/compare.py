@@ -58,4 +58,14 @@ def compare_command(
     from umbel.cli.compare_run import run_comparison
 
     settings = given_settings(given)
-    return run_comparison(jobs, settings, seeds, sweep, target, baselines, out, quiet, chosen_machines(workers, engine))
+    return run_comparison(
+        jobs,
+        settings,
+        seeds=seeds,
+        sweep=sweep,
+        target=target,
+        baselines=baselines,
+        out=out,
+        quiet=quiet,
+        machines=chosen_machines(workers, engine),
+    )

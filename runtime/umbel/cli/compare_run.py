@@ -49,10 +49,12 @@ def run_comparison(
     for path in paths:
         warn_of_changes(path)
     goal = None if target is None else read_target(target, [job.job for job in jobs.values()])
-    told: set[str] = set()  # faults in the clients' code that were reported already
+    reported_faults: set[str] = set()  # in the clients' code
 
     def simulate(run: RunDirectory, plan: SimulationPlan, title: str) -> SimulationResult:
-        ended = simulate_visibly(run, plan, title, quiet, machines, told, show_warnings=False)
+        ended = simulate_visibly(
+            run, plan, title, quiet=quiet, machines=machines, told=reported_faults, show_warnings=False
+        )
         if ended.outcome != "Complete":  # the warnings of complete runs follow the table
             for warning in all_warnings(run):
                 click.echo(f"{title}: {warning}", err=True)

@@ -100,7 +100,9 @@ def run_command(
             )
         if remote:
             raise click.UsageError("--resume DIR leaves each silo on its machine, where its state is; omit --remote")
-        return _resume(resume, rounds, data, eligibility, silo, port, listen, quiet)
+        return _resume(
+            resume, rounds=rounds, data=data, eligibility=eligibility, silo=silo, port=port, listen=listen, quiet=quiet
+        )
     if job is None:
         raise click.UsageError("name a manifest (umbel run job.yaml), or a run to continue (--resume DIR)")
     loaded, text = option_checks.for_rounds(option_checks.read_job(job), job, rounds)
@@ -118,7 +120,19 @@ def run_command(
     if dry_run:
         from umbel.cli.dry_run import render_plan  # imports numpy, which runs do not need
 
-        click.echo(render_plan(job, loaded, link, paths, settings, try_train, text, try_restart, ranks or 0))
+        click.echo(
+            render_plan(
+                job,
+                loaded,
+                link=link,
+                data=paths,
+                tables=settings,
+                try_train=try_train,
+                text=text,
+                try_restart=try_restart,
+                ranks=ranks or 0,
+            )
+        )
         return 0
     datasets.check_complete(hosting.local_part(loaded, remote), paths)
     datasets.check_sample(loaded, job.resolve().parent)
@@ -183,11 +197,11 @@ def _resume(
         streams.keep_going()
         result = _supervise(run, loaded, silo, port, quiet)
         if app.script and earlier.get("outcome") == "Complete":
-            _check_gain(run, loaded, result, earlier)
+            _check_round_added(run, loaded, result, earlier)
         return _finish(run, loaded, result)
 
 
-def _check_gain(run: RunDirectory, job: FederatedJob, result: RunResult, earlier: dict[str, Any]) -> None:
+def _check_round_added(run: RunDirectory, job: FederatedJob, result: RunResult, earlier: dict[str, Any]) -> None:
     """Checks that extending a script's run has added a round, and undoes the extension otherwise.
 
     This cannot be checked in advance. Only the script knows whether its loop ended exactly at the round limit, or has

@@ -70,7 +70,7 @@ def print_outcome(run: RunDirectory, job: FederatedJob, result: RunResult, writt
         return print_result(run, job)
     with_silos = records.read(run.history) if job.spec.results.by_silo or job.spec.test_silos else []
     if result.outcome == "Complete":
-        click.echo(f"Complete{_ending(result, with_silos)}")
+        click.echo(f"Complete{_final_summary(result, with_silos)}")
         if result.status is not None and result.status.reason in (STOP_CONDITION_MET, BUDGET_SPENT):
             click.echo(f"ended before round {result.status.total}, because {result.status.message}")
     else:
@@ -96,7 +96,7 @@ def print_outcome(run: RunDirectory, job: FederatedJob, result: RunResult, writt
     return exit_codes.DONE if result.outcome == "Complete" else exit_codes.FAILED
 
 
-def _ending(result: RunResult, with_silos: list[records.Record]) -> str:
+def _final_summary(result: RunResult, with_silos: list[records.Record]) -> str:
     """Returns the number of rounds and the final metrics, as in ``: 20 rounds, accuracy 0.95, loss 0.21``.
 
     Args:

@@ -118,4 +118,13 @@ def simulate_command(
         return resume_simulation(resume, quiet, chosen_machines(workers, engine))
     if job is None:
         raise click.UsageError("name a manifest (umbel simulate job.yaml), or a simulation to continue (--resume DIR)")
-    return run_simulation(job, settings, out, quiet, chosen_machines(workers, engine), (table, names), rounds, dry_run)
+    return run_simulation(
+        job,
+        settings,
+        out=out,
+        quiet=quiet,
+        machines=chosen_machines(workers, engine),
+        table_options=(table, names),
+        rounds=rounds,
+        dry_run=dry_run,
+    )

@@ -54,7 +54,7 @@ def table_command(path: Path, job: Path | None, settings: Path | None, rows: int
         if job is None:
             survey = TableOverview.of_file(path, chosen, rows)
         else:
-            with _opened(path, job, chosen) as table:
+            with _open_for_job(path, job, chosen) as table:
                 survey = TableOverview.of_table(table, rows)
     except TableError as error:
         raise CliError(error.text) from None
@@ -62,7 +62,7 @@ def table_command(path: Path, job: Path | None, settings: Path | None, rows: int
     return 0
 
 
-def _opened(path: Path, job: Path, settings: TableSettings) -> Table:
+def _open_for_job(path: Path, job: Path, settings: TableSettings) -> Table:
     """Opens the table with the columns that the job's analysis declares.
 
     Raises:
@@ -75,10 +75,10 @@ def _opened(path: Path, job: Path, settings: TableSettings) -> Table:
     analysis = resolve(load(job)).spec.analysis
     if analysis is None:
         raise CliError(f"{job} has no spec.analysis; leave out --job to see all columns")
-    found = checked_table(path, analysis, settings)
-    if isinstance(found, list):
-        raise CliError("\n".join(found))
-    return found
+    table_or_faults = checked_table(path, analysis, settings)
+    if isinstance(table_or_faults, list):
+        raise CliError("\n".join(table_or_faults))
+    return table_or_faults
 
 
 def _settings(path: Path | None, options: Mapping[str, str | None]) -> TableSettings:

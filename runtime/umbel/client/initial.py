@@ -112,15 +112,27 @@ def make(
     tied = [names for names in returned.tied if private.isdisjoint(names)] if isinstance(returned, Tensors) else []
     settings = returned.settings if isinstance(returned, Tensors) else ""
     returned = {name: value for name, value in returned.items() if name not in aliases}
-    still = {n: as_array(v.array) for n, v in returned.items() if isinstance(v, Frozen) and not matches(n, patterns)}
-    arrays = {name: _array(name, value, values) for name, value in returned.items() if name not in still}
+    frozen_arrays = {
+        n: as_array(v.array) for n, v in returned.items() if isinstance(v, Frozen) and not matches(n, patterns)
+    }
+    arrays = {name: _array(name, value, values) for name, value in returned.items() if name not in frozen_arrays}
     if not arrays:
         raise InitialError("every weight of the model is frozen; leave something to train")
     buffers = [name for name, value in returned.items() if isinstance(value, Buffer)]
-    frozen_bytes = sum({array.ctypes.data: array.nbytes for array in still.values()}.values())
-    frozen = {name: digest(array) for name, array in still.items()}
-    specs = {name: (a.dtype.name, a.shape) for name, a in (arrays | still).items() if name not in private}
-    return InitialModel(arrays, buffers, frozen, frozen_bytes, aliases, private, specs, tied, settings)
+    frozen_bytes = sum({array.ctypes.data: array.nbytes for array in frozen_arrays.values()}.values())
+    frozen = {name: digest(array) for name, array in frozen_arrays.items()}
+    specs = {name: (a.dtype.name, a.shape) for name, a in (arrays | frozen_arrays).items() if name not in private}
+    return InitialModel(
+        arrays=arrays,
+        buffers=buffers,
+        frozen=frozen,
+        frozen_bytes=frozen_bytes,
+        aliases=aliases,
+        private=private,
+        specs=specs,
+        tied=tied,
+        settings=settings,
+    )
 
 
 def list_modules(app: Client, reference: str, paths: Iterable[str]) -> list[str]:
@@ -296,7 +308,9 @@ def main(arguments: list[str] | None = None) -> int:
     try:
         with prepared(UserProcess(StartedBy.SERVER, (own_folder, ""))), shared_imports.watched(given.path):
             app = load(given.client, given.path)
-        check = partial(check_job, app, given.training, given.seed, given.config, given.local_parameters)
+        check = partial(
+            check_job, app, training=given.training, seed=given.seed, config=given.config, local=given.local_parameters
+        )
         if given.training:
             check(made=False)  # a job that starts from a file goes on if `initial` fails
         views = given.checkpoint is not None
@@ -308,7 +322,7 @@ def main(arguments: list[str] | None = None) -> int:
             return 0
         arrays, buffers = without_private(made.arrays, made.buffers, given.local_parameters)
         private = sum(array.nbytes for name, array in made.arrays.items() if name not in arrays)
-        said = {
+        description = {
             "buffers": buffers,
             "frozen": made.frozen,
             "stays": private + made.frozen_bytes,
@@ -319,9 +333,9 @@ def main(arguments: list[str] | None = None) -> int:
             by_library, expected = converted(app, given.checkpoint)
             arrays = by_library or {}
             names = made.all_names if by_library is None else []
-            said |= {"umbel.specs": made.specs, "umbel.tied": made.tied, "umbel.all_names": names}
-            said["umbel.expected"] = expected and not made.private
-        metadata = {name: json.dumps(value) for name, value in said.items()}
+            description |= {"umbel.specs": made.specs, "umbel.tied": made.tied, "umbel.all_names": names}
+            description["umbel.expected"] = expected and not made.private
+        metadata = {name: json.dumps(value) for name, value in description.items()}
         write_tensors(given.out, arrays, {**metadata, SETTINGS: made.settings})
     except JobRefused as error:
         return _refused(str(error), exit_codes.MISCONFIGURED)

@@ -381,7 +381,14 @@ def noise_of(job: FederatedJob) -> NoiseTerms | None:
     releases = every and any(metric.min is not None and metric.max is not None for metric in spec.metrics)
     evaluations = max(1, -(-total // every) + bool(spec.evaluation.initial)) if releases else 0
     terms_class = TightNoiseTerms if budget.is_tight else NoiseTerms
-    terms = terms_class(budget.unit, budget.epsilon, budget.delta, budget.clip, total, evaluations)
+    terms = terms_class(
+        unit=budget.unit,
+        epsilon=budget.epsilon,
+        delta=budget.delta,
+        clip=budget.clip,
+        rounds=total,
+        evaluations=evaluations,
+    )
     return terms.with_bound(budget.max_participations) if budget.max_participations else terms
 
 

@@ -23,7 +23,7 @@ from umbel.common import files
 from umbel.common.baselines import TrialMetrics
 from umbel.job import FederatedJob
 from umbel.manifest.checks.defaults import describe_defaults
-from umbel.manifest.checks.risks import ineffective
+from umbel.manifest.checks.risks import ineffective as find_risky_settings
 from umbel.privacy.terms import JobTerms, PrivacyFile, needs_terms
 from umbel.report import records
 from umbel.report.units import as_best, short
@@ -57,9 +57,9 @@ class RunOutputs:
     best: str
 
 
-def in_this_thread(make: Callable[[], Supervisor]) -> RunResult:
+def in_this_thread(make_supervisor: Callable[[], Supervisor]) -> RunResult:
     async def supervise() -> RunResult:
-        return await make().run()
+        return await make_supervisor().run()
 
     return asyncio.run(supervise())
 
@@ -92,7 +92,7 @@ def run_job(
     identities = Identities(run, job.metadata.namespace, job.metadata.name, list(silos))
     logs = {name: None if name == debugged else short(run.client_log(name)) for name in silos}
     notices = SiloNotices({name: (run.silo_state(name), log) for name, log in logs.items()})
-    for risk in ineffective(job):
+    for risk in find_risky_settings(job):
         presenter.note(str(risk))
     if last_round(run) == NOTHING:
         for notice in describe_defaults(job):
@@ -111,7 +111,7 @@ def run_job(
         presenter = hosting.InvitingPresenter(presenter, run, commands.scheme, terms)
     advising = AdvisingPresenter(presenter, job, notices, last_round(run))
 
-    def make(fork_servers: servers.ForkServers) -> Supervisor:
+    def make_supervisor(fork_servers: servers.ForkServers) -> Supervisor:
         return Supervisor(
             commands,
             identities,
@@ -127,10 +127,10 @@ def run_job(
         )
 
     tables.write_for_silos(run, job)
-    forking = servers.started(run.facts.source, commands.scheme, trains=not job.spec.app.program)
+    fork_servers_started = servers.started(run.facts.source, commands.scheme, trains=not job.spec.app.program)
     try:
-        with forking as fork_servers, debugging.terminal_kept(), measuring(run):
-            return supervise(partial(make, fork_servers))
+        with fork_servers_started as fork_servers, debugging.terminal_kept(), measuring(run):
+            return supervise(partial(make_supervisor, fork_servers))
     finally:
         advising.close()
 
@@ -146,7 +146,15 @@ def _command_lines(run: RunDirectory, job: FederatedJob, identities: Identities,
     clients = {silo.name: spec.app.reference_with(silo.config) for silo in spec.silos}
     listen = address.join(*hosting.bound_address(run.facts.listen)) if run.facts.remote else ""
     return CommandLines(
-        run, identities, clients, manifest, debugged, scheme, spec.strategy.name, needs_terms(job), listen
+        run=run,
+        identities=identities,
+        clients=clients,
+        job=manifest,
+        debugged=debugged,
+        scheme=scheme,
+        strategy=spec.strategy.name,
+        privacy=needs_terms(job),
+        listen=listen,
     )
 
 
@@ -162,8 +170,10 @@ def _write_privacy_files(run: RunDirectory, job: FederatedJob, trials: Mapping[s
     """Writes each silo's approval of the job. Nobody is asked, since one user owns all silos of a local run."""
     terms = JobTerms.of(job)
     for silo in job.spec.silos:
-        asked = terms.program or terms.preparing_silos
-        approved = PrivacyFile(terms, table=tables.of_dataset(run.facts.tables, silo.dataset) if asked else {})
+        answers_questions = terms.program or terms.preparing_silos
+        approved = PrivacyFile(
+            terms, table=tables.of_dataset(run.facts.tables, silo.dataset) if answers_questions else {}
+        )
         if silo.name in trials:
             approved = approved.with_trials([trials[silo.name]])
         run.silo(silo.name).mkdir(parents=True, exist_ok=True, mode=0o700)
@@ -201,12 +211,12 @@ def _copy_model(run: RunDirectory, status: Status | None) -> bool:
     """Copies the final model to DIR/model.safetensors. Returns False if no round was committed."""
     if run.facts.outcome != "Complete" and not any(record.committed for record in records.read(run.history)):
         return False
-    told = [Path(status.model)] if status and status.model else []
-    found = [path for path in [*told, *run.checkpoints()] if path.is_file()]
-    if not found or is_placeholder_file(found[0]):
+    reported_model = [Path(status.model)] if status and status.model else []
+    candidates = [path for path in [*reported_model, *run.checkpoints()] if path.is_file()]
+    if not candidates or is_placeholder_file(candidates[0]):
         return False
-    _copy(found[0], run.model)
-    write_model_records(run, {run.model: int(found[0].parent.name.removeprefix("checkpoint-"))})
+    _copy(candidates[0], run.model)
+    write_model_records(run, {run.model: int(candidates[0].parent.name.removeprefix("checkpoint-"))})
     return True
 
 

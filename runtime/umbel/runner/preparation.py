@@ -53,14 +53,14 @@ def _ask(plan: SimulationPlan, source: str, note: Callable[[str], None], *, alon
     has_thresholds = not alone or spec.app.program != preparation.USUAL_APP["program"]
     silos = [
         QuestionContext(
-            name,
-            dataset,
-            copied(spec.settings().of(name)),
-            spec.seed,
-            spec.analysis_json(),
-            tables.of_dataset({name: dict(dataset.table or {})}, name),
-            spec.privacy.min_examples if has_thresholds else 0,
-            spec.privacy.min_cohort if has_thresholds else 0,
+            silo=name,
+            dataset=dataset,
+            config=copied(spec.settings().of(name)),
+            seed=spec.seed,
+            analysis=spec.analysis_json(),
+            table=tables.of_dataset({name: dict(dataset.table or {})}, name),
+            min_examples=spec.privacy.min_examples if has_thresholds else 0,
+            min_cohort=spec.privacy.min_cohort if has_thresholds else 0,
         )
         for name, dataset in datasets.items()
     ]

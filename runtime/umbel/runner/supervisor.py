@@ -178,15 +178,15 @@ class Supervisor:
         )
         self._server_finished = isinstance(ended, WorkDone)
         status = self._status
-        last = processes.last_line(self._run.server_log).removeprefix("umbel: ")
-        told = f"{status.reason}: {status.message}".strip(": ") if status else ""
+        last_log_line = processes.last_line(self._run.server_log).removeprefix("umbel: ")
+        status_text = f"{status.reason}: {status.message}".strip(": ") if status else ""
         if isinstance(ended, WorkDone) and code == 0:
             warned = status is not None and status.reason == PROGRAM_COMPLETE
-            self._settle("Complete", told if warned else status.reason if status else "")
+            self._settle("Complete", status_text if warned else status.reason if status else "")
         elif isinstance(ended, WorkDone):
-            self._settle("Failed", told or last)
+            self._settle("Failed", status_text or last_log_line)
         elif isinstance(ended, GaveUp) and ended.misconfigured:
-            self._settle("Misconfigured", last or ended.reason)
+            self._settle("Misconfigured", last_log_line or ended.reason)
         elif isinstance(ended, GaveUp):
             self._settle("Failed", f"ServerLost: the server {ended.reason} (see {self._run.server_log})")
 
@@ -203,9 +203,9 @@ class Supervisor:
         if failure:
             self._failures[name] = failure
         line = processes.last_line(log) if ended.misconfigured and log else ""
-        said = line.partition("umbel: ")[2] or line  # a library may have left an unfinished line in front of it
+        error_text = line.partition("umbel: ")[2] or line  # a library may have left an unfinished line in front of it
         is_repeated = failure is not None and list(self._failures.values()).count(failure) > 1 and failure.exception
-        self._failed[name] = f"{ended.reason}: {said}" if said and not is_repeated else ended.reason
+        self._failed[name] = f"{ended.reason}: {error_text}" if error_text and not is_repeated else ended.reason
         if not is_repeated:  # the run's last lines name every silo
             self._presenter.note(f"{name} is Failed: it {self._failed[name]}{processes.see(log)}")
         if self._preflight:

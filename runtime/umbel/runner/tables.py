@@ -26,7 +26,7 @@ def from_options(job: FederatedJob, files: Sequence[str], names: Sequence[str]) 
         tables.setdefault(dataset, {}).update(mapping(Path(file)))
     for dataset, listed in _by_dataset(job, "--names", names):
         tables.setdefault(dataset, {})["names"] = [name.strip() for name in listed.split(",")]
-    return _offering(job, checked(tables, "--table"))
+    return _check_offered(job, checked(tables, "--table"))
 
 
 def from_file(file: Path) -> dict[str, Any]:
@@ -41,7 +41,9 @@ def for_simulation(beside: Mapping[str, Any], given: Tables) -> dict[str, Any]:
 
 def for_all(job: FederatedJob, table: Mapping[str, Any] | None) -> Tables:
     """Reads the argument ``table`` of `umbel.run`. Raises CliError."""
-    return _offering(job, checked({silo.dataset: dict(table) for silo in job.spec.silos} if table else {}, "table"))
+    return _check_offered(
+        job, checked({silo.dataset: dict(table) for silo in job.spec.silos} if table else {}, "table")
+    )
 
 
 def _by_dataset(job: FederatedJob, option: str, values: Sequence[str]) -> Iterator[tuple[str, str]]:
@@ -68,7 +70,7 @@ def checked(tables: Tables, option: str) -> Tables:
     return {dataset: table.model_dump(by_alias=True, exclude_unset=True) for dataset, table in read.items()}
 
 
-def _offering(job: FederatedJob, tables: Tables) -> Tables:
+def _check_offered(job: FederatedJob, tables: Tables) -> Tables:
     """Checks that the tables offer every column of the analysis, as a silo's agent would, and returns the tables.
 
     Raises:

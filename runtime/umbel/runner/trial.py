@@ -97,7 +97,7 @@ def run_trial(request: TrialRequest) -> list[Evaluation]:
             raise CliError(f"--share: {why}, so no data digest could show that a job has these rows; omit the option")
         training = train_alone(app, plan, state) if request.train else _try_first_round(app, plan, state)
     if at_start is not None and not is_placeholder(tensor.name for tensor in training.baseline.layout.tensors):
-        say(trial_messages.FACTS + _keep(request, training, at_start.result()).text)
+        say(trial_messages.FACTS + _save_results(request, training, at_start.result()).text)
     return training.evaluations
 
 
@@ -109,7 +109,7 @@ def _try_first_round(app: Client, plan: SimulationPlan, state: Path) -> AloneTra
         return train_alone(app, plan, state, last_round=1)
 
 
-def _keep(request: TrialRequest, training: AloneTraining, digest: DataDigest) -> TrialFacts:
+def _save_results(request: TrialRequest, training: AloneTraining, digest: DataDigest) -> TrialFacts:
     """Writes the trial's model, and returns the trial's facts. If the disk is full, the metrics are still returned.
 
     Args:

@@ -107,9 +107,9 @@ class ModelFile:
         unknown = [name for name in self.arrays if name not in shapes]
         if unknown:
             count = f"{len(unknown)} of its {len(self.arrays)}"
-            own = next(iter(shapes), "")
+            example = next(iter(shapes), "")
             raise ModelFileError(
-                f"{self.path}: the model lacks {count} tensors, such as {unknown[0]!r} (it has {own!r}); {remedy}"
+                f"{self.path}: the model lacks {count} tensors, such as {unknown[0]!r} (it has {example!r}); {remedy}"
             )
         for name, array in self.arrays.items():
             if array.shape != shapes[name]:

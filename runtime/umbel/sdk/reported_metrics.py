@@ -154,28 +154,28 @@ def valid_metrics(returned: Any, ranges: Ranges, method: str = "") -> tuple[dict
     pools = method == "evaluate"
     method = method.removesuffix("_many")
     returned = with_declared_names(returned, ranges or ["loss"], method)
-    found: dict[str, float] = {}
+    metrics: dict[str, float] = {}
     remarks = list(of_adapter)
     for key, value in returned.items():
         name = str(key)
         try:
-            found[name] = value if pools and isinstance(value, Pooled) else as_float(value)
+            metrics[name] = value if pools and isinstance(value, Pooled) else as_float(value)
         except NotANumber as error:
             if not ranges or name in ranges:
                 remarks.append(Remark(f"{name} dropped", f"metric {name} {error}, so it does not count"))
-    plain = tuple(name for name in found if name in ranges and not isinstance(found[name], Pooled))
+    plain = tuple(name for name in metrics if name in ranges and not isinstance(metrics[name], Pooled))
     if ranges:
         names = [str(key) for key, _ in returned.items()]
         missing = tuple(name for name in names if name not in ranges)
         if missing:
             remarks.append(_undeclared(missing, tuple(name for name in ranges if name not in names)))
-        remarks += (remark for name in plain for remark in _beyond(name, found[name], ranges[name]))
+        remarks += (remark for name in plain for remark in _beyond(name, metrics[name], ranges[name]))
     if method == "evaluate":
         remarks += _no_means(plain)
         remarks += (
-            remark for name, value in found.items() if isinstance(value, Pooled) for remark in _of_pooled(name, value)
+            remark for name, value in metrics.items() if isinstance(value, Pooled) for remark in _of_pooled(name, value)
         )
-    sent = {name: value for name, value in found.items() if _is_sent(name, value, ranges)}
+    sent = {name: value for name, value in metrics.items() if _is_sent(name, value, ranges)}
     for name in _too_large(sent):
         sent[name] = Pooled.empty(TOO_LARGE)
         text = f"metric {name} does not count, because the pooled metrics have more than {MOST_CELLS:,} counts together"

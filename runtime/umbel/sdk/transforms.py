@@ -33,10 +33,10 @@ def seed_transforms(loader: Any, seed: int, round_: int, silo: str, done: dict[i
     if monai is None:
         return
     seeds: dict[bytes | int, int] = {}
-    for transform in [found for found in _find(loader, monai.Randomizable, set()) if id(found) not in done]:
+    for transform in [candidate for candidate in _find(loader, monai.Randomizable, set()) if id(candidate) not in done]:
         if transform not in _first_states:
-            own = vars(transform).get("R")
-            _first_states[transform] = None if own is None else pickle.dumps(own.get_state())
+            generator = vars(transform).get("R")
+            _first_states[transform] = None if generator is None else pickle.dumps(generator.get_state())
         entropy = sequence(seed, round_, silo).entropy
         fresh = int(np.random.SeedSequence(entropy, spawn_key=(len(done),)).generate_state(1)[0])
         transform.set_random_state(seed=seeds.setdefault(_first_states[transform] or id(transform), fresh))

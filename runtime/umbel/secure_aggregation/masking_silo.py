@@ -85,7 +85,7 @@ class OpenSum:
     context: pb.SumContext
     sum: SiloSum | None = None
     answers: dict[bytes, list[pb.SumStep]] = field(default_factory=dict)
-    steps: list[int] = field(default_factory=list)
+    training_steps: list[int] = field(default_factory=list)
     settings_digest: int = 0
     metrics: PendingMetrics | None = None
     min_survivors: int = 0  # see `MetricWords`
@@ -135,23 +135,23 @@ class MaskingSilo:
         self._old_encoding = old_encoding
         self._warned_of_no_census = False
 
-    def answer(self, step: pb.SumStep) -> list[pb.SumStep]:
+    def answer(self, message: pb.SumStep) -> list[pb.SumStep]:
         """Returns the replies to a server's message. A repeated message, as on a new session, gets the same replies."""
-        kind = step.WhichOneof("step")
-        open_sum = next((candidate for candidate in self.sums.values() if candidate.id == step.id), None)
-        refusal = [pb.SumStep(id=step.id, out=True)]
+        kind = message.WhichOneof("step")
+        open_sum = next((candidate for candidate in self.sums.values() if candidate.id == message.id), None)
+        refusal = [pb.SumStep(id=message.id, out=True)]
         if kind == "out":
             if open_sum is not None:
                 open_sum.leave()
             return []
-        digest = hashlib.sha256(step.SerializeToString(deterministic=True)).digest()
+        digest = hashlib.sha256(message.SerializeToString(deterministic=True)).digest()
         try:
             if open_sum is None and kind == "begin":
-                open_sum = self._register_sum(step)
+                open_sum = self._register_sum(message)
             if open_sum is None or open_sum.out:
                 return refusal
             if digest not in open_sum.answers:
-                replies = [pb.SumStep(id=step.id, **fields) for fields in self._run_step(open_sum, step)]
+                replies = [pb.SumStep(id=message.id, **fields) for fields in self._reply_to(open_sum, message)]
                 open_sum.answers[digest] = replies
             return open_sum.answers[digest]
         except Objection as objection:
@@ -160,42 +160,42 @@ class MaskingSilo:
                 open_sum.leave()
             return refusal
 
-    def _register_sum(self, step: pb.SumStep) -> OpenSum:
+    def _register_sum(self, message: pb.SumStep) -> OpenSum:
         try:
-            context = pb.SumContext.FromString(step.begin)
+            context = pb.SumContext.FromString(message.begin)
         except DecodeError:
             raise Objection("the server's description of a sum cannot be read") from None
         known_kinds = pb.SumContext.Kind.values()[1:]  # the first value stands for a field that is not set
-        if hashlib.sha256(step.begin).digest() != step.id or context.kind not in known_kinds:
+        if hashlib.sha256(message.begin).digest() != message.id or context.kind not in known_kinds:
             raise Objection("the server's description of a sum is invalid")
-        open_sum = OpenSum(step.id, context)
+        open_sum = OpenSum(message.id, context)
         self.sums[context.kind] = open_sum
         return open_sum
 
-    def _run_step(self, open_sum: OpenSum, step: pb.SumStep) -> Iterator[dict[str, Any]]:
+    def _reply_to(self, open_sum: OpenSum, message: pb.SumStep) -> Iterator[dict[str, Any]]:
         """Yields the fields of each SumStep with which the silo answers."""
-        kind = step.WhichOneof("step")
+        kind = message.WhichOneof("step")
         silo_sum = open_sum.sum
         if silo_sum is None:
-            yield {"keys": self._begin_sum(open_sum, step.begin)}
+            yield {"keys": self._begin_sum(open_sum, message.begin)}
         elif kind == "all_keys":
-            shares = silo_sum.share(step.all_keys.of, self._make_census_entry(open_sum))
+            shares = silo_sum.share(message.all_keys.of, self._make_census_entry(open_sum))
             self._check_encoding(silo_sum)
             yield {"shares": pb.BySilo(of=shares), "census": silo_sum.census}
         elif kind == "your_shares":
-            silo_sum.receive_shares(step.your_shares.of, step.census)
+            silo_sum.receive_shares(message.your_shares.of, message.census)
             # Metrics are sent at once. An update or an answer goes through `mask` when it is ready.
             if open_sum.metrics is not None:
                 yield from self._mask_metrics(open_sum, silo_sum, open_sum.metrics.reducer)
         elif kind == "survivors":
-            signature = silo_sum.confirm(step.survivors.names)
+            signature = silo_sum.confirm(message.survivors.names)
             self._check_survivors(open_sum, silo_sum)
             # Metrics stay pending until now, because a dropout before this message can make their sum begin again.
             if open_sum.metrics is not None and self.pending_metrics.get(open_sum.context.kind) is open_sum.metrics:
                 del self.pending_metrics[open_sum.context.kind]
             yield {"confirm": signature}
         elif kind == "signatures":
-            shares = silo_sum.reveal(step.signatures.of)
+            shares = silo_sum.reveal(message.signatures.of)
             # The journal comes first, so that no crash can make the silo forget a share that it has sent.
             self._write_journal(open_sum, silo_sum)
             open_sum.revealed = True
@@ -317,7 +317,7 @@ class MaskingSilo:
             Objection: Unmasking could reveal a silo's values, or would violate the terms.
         """
         context = self._journal_context(open_sum.context)
-        entry = JournalEntry.of(context, silo_sum.survivors, open_sum.steps)
+        entry = JournalEntry.of(context, silo_sum.survivors, open_sum.training_steps)
         earlier = self._journal.find(context)
         if earlier is not None and not earlier.allows(entry):
             raise Objection(f"{REPEATED}, with other survivors, weights or steps")
@@ -380,12 +380,12 @@ class MaskingSilo:
         required_steps = self.find_required_steps(open_sum)
         if required_steps is not None and self._journal.has_other_settings(open_sum.context, open_sum.settings_digest):
             raise Objection(f"{REPEATED}, and the server has changed its settings since; {START_AGAIN}")
-        if required_steps not in (None, open_sum.steps):
+        if required_steps not in (None, open_sum.training_steps):
             raise Objection(f"{REPEATED}, and this training took other steps, or does not count them; {START_AGAIN}")
         silo_masks = open_sum.sum.take_masks()
         if open_sum.context.kind == UPDATES:
             try:
-                self._journal.note_upload(open_sum.context, open_sum.steps, open_sum.settings_digest)
+                self._journal.note_upload(open_sum.context, open_sum.training_steps, open_sum.settings_digest)
             except OSError as error:
                 raise Objection(f"{UNWRITABLE}: {error.strerror}") from None
         numbers_to_carry = long_numbers if open_sum.sum.has_carries else ()

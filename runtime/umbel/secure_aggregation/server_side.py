@@ -202,7 +202,7 @@ class SecureServer:
     def rounds(
         self, uid: str, coordinator: Coordinator, host: Host, send: SendStep, subject: ModelDigest
     ) -> RoundExchange:
-        return MaskedRounds(self._job, uid, coordinator, host, send, subject)
+        return MaskedRounds(self._job, uid, coordinator=coordinator, host=host, send=send, subject=subject)
 
     def refusal(self, features: Collection[str], model: GlobalModel) -> str | None:
         if CARRIES not in features and has_buffers(model.query):

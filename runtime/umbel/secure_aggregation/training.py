@@ -69,19 +69,26 @@ def mask_update(
         raise Objection("a sum of half-precision updates with unequal weights could reveal the single updates")
     if open_sum.sum is not None and not open_sum.sum.has_carries and has_buffers(query):
         raise Objection("in the encoding of Umbel 0.2, a sum of buffers shows each silo's; update server and silos")
-    words = UpdateWords(silo.terms, query, context, silo.silo, header, frames)
+    words = UpdateWords(silo.terms, query, context, silo=silo.silo, header=header, frames=frames)
     open_sum.settings_digest = server_parameters.digest_settings(silo.terms, context, task)
-    open_sum.steps = [header.steps_done, header.steps_planned]
+    open_sum.training_steps = [header.steps_done, header.steps_planned]
     # If a stopped training has not counted its steps, its progress is unknown. A third element keeps a later, full
     # training from matching it in the journal. Two stopped trainings would match, but the client sends no partial
     # result of a repeated training.
     if stopped and not header.steps_done:
-        open_sum.steps.append(1)
+        open_sum.training_steps.append(1)
     blocks = silo.mask(open_sum, model_digest, words.blocks, words.long_numbers)
     metrics = dict(header.scalars)
     if task.training_loss:
         metrics.pop(TRAINING_LOSS, None)  # it was measured for the strategy, and is no metric of the job
-    _store_metrics(silo, pb.SumContext.TRAINING_METRICS, task, model_digest, context.cohort[silo.silo], metrics)
+    _store_metrics(
+        silo,
+        pb.SumContext.TRAINING_METRICS,
+        task,
+        model_digest=model_digest,
+        examples=context.cohort[silo.silo],
+        metrics=metrics,
+    )
     fields = {name: getattr(header, name) for name in PLAIN_UPDATE_FIELDS}
     fields["best_round"] = disclose_under_masks(header.best_round, by_trainer=header.by_trainer)
     return pb.UpdateHeader(**fields, length=8 * words.length, codec=MASKED), blocks
@@ -94,7 +101,14 @@ def mask_evaluation(
     if report.num_examples > silo.terms.max_examples:
         raise UnfitUpdate("BAD_EXAMPLES")
     metrics = metrics_of(report, silo.terms.metrics)
-    _store_metrics(silo, pb.SumContext.EVALUATION_METRICS, task, model_digest, report.num_examples, metrics)
+    _store_metrics(
+        silo,
+        pb.SumContext.EVALUATION_METRICS,
+        task,
+        model_digest=model_digest,
+        examples=report.num_examples,
+        metrics=metrics,
+    )
     if silo.terms.comparison is not None:
         draw_factor = partial(blur.draw_factor, task.round, silo.silo)
         directions = silo.terms.comparison.directions

@@ -217,8 +217,18 @@ def _create_strategy(terms: JobTerms, context: pb.SumContext) -> Strategy:
 
 def _make_arrival_event(header: pb.UpdateHeader, norm: float) -> ev.UpdateArrived:
     """Returns the event that a plain update would cause at the server, with no silo, epoch, round or attempt."""
-    steps = (header.steps_done, header.steps_planned, header.gradients)
-    return ev.UpdateArrived("", 0, 0, 0, *steps, norm, dict(header.scalars), header.cut_short)
+    return ev.UpdateArrived(
+        silo="",
+        epoch=0,
+        round=0,
+        attempt=0,
+        steps_done=header.steps_done,
+        steps_planned=header.steps_planned,
+        gradients=header.gradients,
+        norm=norm,
+        scalars=dict(header.scalars),
+        cut_short=header.cut_short,
+    )
 
 
 class _BlockReader:

@@ -12,7 +12,7 @@ from umbel.manifest.fields.analysis import level_names
 
 Label = str | int | float | bool
 FULL_WIDTH = {code: code - 0xFEE0 for code in range(0xFF01, 0xFF5F)}  # not NFKC, which turns 10² into 102
-LOOKS = {**FULL_WIDTH, 0: None, 0x200B: None, 0xFEFF: None}
+CHARACTER_FOLDING = {**FULL_WIDTH, 0: None, 0x200B: None, 0xFEFF: None}  # also drops invisible characters
 
 
 @dataclass(frozen=True)
@@ -69,7 +69,7 @@ def tidy(text: str) -> str:
     """Returns a cell without padding, and with one form of each space, accent and full-width letter."""
     if text.isascii() and text.isprintable() and " " not in text and '"' not in text:
         return text
-    text = " ".join(unicodedata.normalize("NFC", text).translate(LOOKS).split())
+    text = " ".join(unicodedata.normalize("NFC", text).translate(CHARACTER_FOLDING).split())
     return text[1:-1].strip() if len(text) > 1 and text[0] == text[-1] == '"' else text
 
 

@@ -126,7 +126,7 @@ def test_a_second_sum_over_one_model_needs_the_same_survivors_and_steps(silos) -
     refusing = [name for name in "abcde" if silos[name].tell(survivors=pb.Names(names="abcde")).out]
     assert refusing == list("abcd")  # e has revealed nothing, so it knows no survivors
     silos["a"].tell(begin=context(attempt=3))
-    silos["a"].masking.sums[UPDATES].steps = [2, 5]
+    silos["a"].masking.sums[UPDATES].training_steps = [2, 5]
     with pytest.raises(Objection, match="other steps"):
         silos["a"].upload()
 

@@ -73,8 +73,8 @@ class Grower:
         at_once = max(1, MAX_ANSWER_VALUES // (3 * len(self._feature)))
         histograms: dict[int, Integers] = {}
         for start in range(0, len(nodes), at_once):
-            asked = nodes[start : start + at_once]
-            histograms.update(zip(asked, ask(_array(splits), asked), strict=True))
+            batch = nodes[start : start + at_once]
+            histograms.update(zip(batch, ask(_array(splits), batch), strict=True))
         return histograms
 
     def _find_best_split(self, histogram: Integers, total: Integers) -> Split | None:

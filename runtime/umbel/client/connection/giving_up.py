@@ -24,14 +24,14 @@ ANSWER_SECONDS = 3.0
 
 def note(failure: Failure, state: Path, reports: Collection[Path]) -> None:
     """Leaves the reason for whoever has started this client. A pod's message keeps what it says already."""
-    said = {"failure": failure.as_json()}
+    message = {"failure": failure.as_json()}
     with contextlib.suppress(OSError):
-        files.replace(state / FILE, json.dumps(said).encode())
+        files.replace(state / FILE, json.dumps(message).encode())
     if ending.MESSAGE in reports:
         with contextlib.suppress(OSError, ValueError, TypeError):
-            said = json.loads(ending.MESSAGE.read_text()) | said
+            message = json.loads(ending.MESSAGE.read_text()) | message
         with contextlib.suppress(OSError):
-            ending.MESSAGE.write_text(json.dumps(said))
+            ending.MESSAGE.write_text(json.dumps(message))
 
 
 def forget(state: Path) -> None:

@@ -100,5 +100,5 @@ def _require_passed(result: Result | None, state: Path) -> None:
     if isinstance(result, DeclinedReply):
         failure = _failure(result)
         if failure:
-            told = [notice.text for notice in notices.read(state / TRIAL)[0] if notice.kind == notices.CODE]
-            raise CodeFault(told[-1] if told else result.reason, failure)
+            code_notices = [notice.text for notice in notices.read(state / TRIAL)[0] if notice.kind == notices.CODE]
+            raise CodeFault(code_notices[-1] if code_notices else result.reason, failure)

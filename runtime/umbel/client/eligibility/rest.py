@@ -28,8 +28,8 @@ class Rest:
     def begin(self, seconds: float) -> None:
         try:
             self._file.parent.mkdir(parents=True, exist_ok=True)
-            told = {"server": self._server, "since": self._clock(), "seconds": seconds}
-            replace(self._file, json.dumps(told).encode())
+            record = {"server": self._server, "since": self._clock(), "seconds": seconds}
+            replace(self._file, json.dumps(record).encode())
         except OSError as error:
             log.warning("%s cannot be written: %s; a restart would end this rest", self._file, error.strerror)
 

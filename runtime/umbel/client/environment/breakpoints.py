@@ -57,13 +57,13 @@ def _no_terminal() -> bool:
 
 
 def _hook(silo: str, tell: Callable[[str, str], None]) -> Callable[..., None]:
-    told: set[str] = set()
+    reported_places: set[str] = set()
 
     def passed(*_: object, **__: object) -> None:
         place = _place(sys._getframe(1))
         text = f"breakpoint() is passed over ({place}); to stop there: umbel run JOB --silo {silo}"
-        if place not in told:
-            told.add(place)
+        if place not in reported_places:
+            reported_places.add(place)
             tell(text, place)
             log.warning(text)
 

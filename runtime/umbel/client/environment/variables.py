@@ -18,7 +18,7 @@ def from_files(options: Iterable[str]) -> dict[str, str]:
     Raises:
         CliError: An option is malformed, or its file is unreadable or not text.
     """
-    found = {}
+    secrets = {}
     for option in options:
         name, _, file = option.partition("=")
         if not name or not file:
@@ -29,5 +29,5 @@ def from_files(options: Iterable[str]) -> dict[str, str]:
             raise CliError(f"--secret-env {name}: {error.strerror}; name a file that the client can read") from None
         if b"\0" in value:
             raise CliError(f"--secret-env {name}: {file} is not text; let the code read it as a file")
-        found[name] = os.fsdecode(value).removesuffix("\n").removesuffix("\r")
-    return found
+        secrets[name] = os.fsdecode(value).removesuffix("\n").removesuffix("\r")
+    return secrets

@@ -145,7 +145,13 @@ class MaskedTasks:
         if self._terms.comparison is not None:
             self._blur = _load_blur(self._state / BLUR_FILE)
         self._silo = MaskingSilo(
-            self._name, job_uid, self._terms, self._identity, journal, self._object, old_encoding=self._old_encoding
+            silo=self._name,
+            job_uid=job_uid,
+            terms=self._terms,
+            load_identity=self._identity,
+            journal=journal,
+            report=self._object,
+            old_encoding=self._old_encoding,
         )
 
     def _identity(self) -> Identity:

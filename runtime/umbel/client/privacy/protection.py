@@ -273,7 +273,12 @@ class Protection:
 
     def _store_evaluation(self, task: pb.Task, report: pb.Evaluation, model_sha256: bytes) -> None:
         self._sent_evaluation = SentEvaluation(
-            report.job_uid, task.round, task.model_digest, model_sha256.hex(), report.num_examples, dict(report.metrics)
+            job_uid=report.job_uid,
+            round=task.round,
+            model_digest=task.model_digest,
+            model_sha256=model_sha256.hex(),
+            examples=report.num_examples,
+            metrics=dict(report.metrics),
         )
         with contextlib.suppress(OSError):  # then a repeat after a restart is charged
             self._sent_evaluation.save(self._state)

@@ -91,12 +91,12 @@ def job(welcome: pb.Welcome) -> JoinedJob:
     config = json.loads(welcome.config_json or "{}")
     model = layout(welcome.model_layout)
     return JoinedJob(
-        welcome.job_uid,
-        welcome.seed,
-        config,
-        model,
-        tuple(private_patterns(welcome)),
-        ranges(welcome),
+        uid=welcome.job_uid,
+        seed=welcome.seed,
+        config=config,
+        model=model,
+        local_parameters=tuple(private_patterns(welcome)),
+        ranges=ranges(welcome),
         algorithm=welcome.algorithm.name,
         parameters=dict(welcome.algorithm.parameters),
         broadcasts=tuple(welcome.algorithm.broadcasts),
@@ -137,9 +137,14 @@ def ending(finished: pb.Finished) -> TaskRequest:
 def _committed(message: pb.Task | pb.Finished) -> dict[str, Any]:
     if not message.HasField("committed"):
         return {}
-    said = message.committed
-    best = said.best_round if said.HasField("best_round") else None
-    return {"receipt": said.receipt, "committed_round": said.round, "best_round": best, "published": {**said.published}}
+    committed = message.committed
+    best = committed.best_round if committed.HasField("best_round") else None
+    return {
+        "receipt": committed.receipt,
+        "committed_round": committed.round,
+        "best_round": best,
+        "published": {**committed.published},
+    }
 
 
 def reply(running: RunningTask, job_uid: str, result: Result, length: int, codec: str = "") -> Reply:

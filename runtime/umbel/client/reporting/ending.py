@@ -34,9 +34,9 @@ def final_job(state: Path) -> str | None:
 def final_round(state: Path, job: str) -> int | None:
     """Returns the round of the job's final model in ``state``, or None if there is none or it belongs to another
     job."""
-    said = _final_metadata(state)
+    metadata = _final_metadata(state)
     try:
-        return int(said["round"]) if said["job_uid"] == job else None
+        return int(metadata["round"]) if metadata["job_uid"] == job else None
     except (KeyError, ValueError):
         return None
 
@@ -52,9 +52,9 @@ def _final_metadata(state: Path) -> dict[str, str]:
 
 def say_ended(outcome: str, state: Path, job: str, reports: Iterable[Path]) -> None:
     """Writes the message to each of ``reports``, atomically where that is possible."""
-    said = {"outcome": outcome, "final": final_round(state, job)} | ({"codeFailed": True} if failing(state) else {})
+    fields = {"outcome": outcome, "final": final_round(state, job)} | ({"codeFailed": True} if failing(state) else {})
     rounds = sent_rounds.summary(state, job)
-    message = json.dumps(said if rounds is None else {**said, "sent": rounds})
+    message = json.dumps(fields if rounds is None else {**fields, "sent": rounds})
     for path in reports:
         try:
             _write(path, message)

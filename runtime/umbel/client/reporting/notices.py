@@ -86,12 +86,12 @@ def raised(error: BaseException) -> tuple[str, str]:
     (client.py, line 24, in fit)``.
     """
     name = type(error).__name__
-    said = add_remedy(f"the client's code raised {described(error)}", error)
+    text = add_remedy(f"the client's code raised {described(error)}", error)
     if error.__cause__ is not None:
-        said += f", because of {described(error.__cause__)}"
-    said = "; ".join((said, *getattr(error, "__notes__", ())))
+        text += f", because of {described(error.__cause__)}"
+    text = "; ".join((text, *getattr(error, "__notes__", ())))
     place = place_of(error)
-    return (f"{said} ({place})", f"{name} {place}") if place else (said, name)
+    return (f"{text} ({place})", f"{name} {place}") if place else (text, name)
 
 
 def read(state: Path, start: int = 0) -> tuple[list[Notice], int]:

@@ -419,15 +419,15 @@ class ScriptClient(Client):
             command = command.with_values(ctx.config)
         arguments = [argument.replace(DATA, str(data.absolute())) for argument in command.filled().args]
         start = ScriptStart(
-            [str(self._folder / command.script), *arguments],
-            self._paths,
-            replace(process, seed=ctx.seed),
-            ctx.data,
-            ctx.role,
-            _describe_rank(ctx) if ctx.world_size > 1 else None,
-            self._checkpoint_folder(ctx),
-            saved,
-            self.shared if folder else None,
+            command=[str(self._folder / command.script), *arguments],
+            paths=self._paths,
+            process=replace(process, seed=ctx.seed),
+            data=ctx.data,
+            role=ctx.role,
+            place=_describe_rank(ctx) if ctx.world_size > 1 else None,
+            checkpoints=self._checkpoint_folder(ctx),
+            resumed=saved,
+            shared=self.shared if folder else None,
         )
         return ScriptProcess(start, folder)
 

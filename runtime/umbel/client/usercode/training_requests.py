@@ -84,7 +84,15 @@ class TrainingRequests:
             if self._place.rank and not job.whole_replies:  # it makes no update, and gets the model with every task
                 buffers = buffers._replace(working=buffers.broadcast)
                 self._app.shared = SharedModel(self._shared.model, job.model)
-        self._client = CheckedClient(self._app, self._info, job, buffers, files, self._place, self._setup.rendezvous)
+        self._client = CheckedClient(
+            self._app,
+            self._info,
+            job,
+            buffers=buffers,
+            files=files,
+            place=self._place,
+            rendezvous=self._setup.rendezvous,
+        )
         return files.receipt if files else 0
 
     def count(self, _: ChildMessage) -> int:

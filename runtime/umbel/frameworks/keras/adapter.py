@@ -229,7 +229,9 @@ class KerasAdapter(Adapter, ModelBuilder):
         with (
             keras_trainable.carried(model, holder.trainable, state),
             holder.others.training(state, ctx),
-            keras_schedules.carried(model, holder.optimizer, state, ctx, self._knows_round, self._callbacks),
+            keras_schedules.carried(
+                model, holder.optimizer, state, ctx, knows_round=self._knows_round, kept=self._callbacks
+            ),
             self._callbacks.noticing_others(model, ctx),
             holder.others.noticing_settings(ctx),
             keras_batches.ending_early(),

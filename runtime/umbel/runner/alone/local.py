@@ -41,7 +41,13 @@ def run_trials(run: RunDirectory, job: FederatedJob, note: Note) -> dict[str, Tr
     def train(silo: Silo, folder: Path) -> TrialMetrics:
         data = run.facts.data.get(silo.dataset)
         request = trial_messages.TrialRequest(
-            mapping(run.job), silo.name, True, data, str(folder), [run.facts.source], keeps=True
+            manifest=mapping(run.job),
+            silo=silo.name,
+            train=True,
+            data=data,
+            state=str(folder),
+            paths=[run.facts.source],
+            keeps=True,
         )
         table = table_variable.encode(run.facts.tables.get(silo.dataset, {}))
         environment = processes.environment() | table | request.encode()
@@ -53,8 +59,8 @@ def run_trials(run: RunDirectory, job: FederatedJob, note: Note) -> dict[str, Tr
         _, has_facts, facts = (folder / LOG).read_text("utf-8", "replace").rpartition(trial_messages.FACTS)
         if child.returncode or not has_facts:
             raise CliError(processes.last_line(folder / LOG).removeprefix("umbel: "))
-        told = json.loads(facts.splitlines()[0])
-        return TrialMetrics(BaselineMetrics(**told["last"]), MetricExtremes(**told["extremes"]))
+        trial_facts = json.loads(facts.splitlines()[0])
+        return TrialMetrics(BaselineMetrics(**trial_facts["last"]), MetricExtremes(**trial_facts["extremes"]))
 
     return _train_each(run, job, note, train)
 

@@ -181,7 +181,15 @@ def _finish_script(baseline: LocalBaseline) -> None:
     silos = baseline.trainers()
     model = baseline.start_of(silos)
     last = baseline.version
-    attempt = TaskBatch(model, last, last + 1, silos, [1.0], baseline.parameters, baseline.states(silos))
+    attempt = TaskBatch(
+        model=model,
+        version=last,
+        round=last + 1,
+        silos=silos,
+        shares=[1.0],
+        parameters=baseline.parameters,
+        states=baseline.states(silos),
+    )
     list(baseline.clients.train_each([attempt]))
 
 

@@ -67,7 +67,14 @@ def reopen_streams() -> None:
         raw.name = f"<{name}>"
         buffer = io.BufferedReader(raw) if name == "stdin" else raw if old.write_through else io.BufferedWriter(raw)
         by_line = not old.write_through and (name == "stderr" or raw.isatty())
-        new = io.TextIOWrapper(buffer, old.encoding, old.errors, "\n", by_line, old.write_through)
+        new = io.TextIOWrapper(
+            buffer,
+            encoding=old.encoding,
+            errors=old.errors,
+            newline="\n",
+            line_buffering=by_line,
+            write_through=old.write_through,
+        )
         new.mode = old.mode  # type: ignore[misc]
         setattr(sys, name, new)
         setattr(sys, f"__{name}__", new)

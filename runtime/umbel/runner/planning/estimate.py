@@ -62,8 +62,8 @@ def model_size(job: FederatedJob, folder: Path) -> ModelSize | None:
         ) as child:
             output, _ = child.communicate()
         if child.returncode != 0:
-            said = output.decode("utf-8", "replace").strip().splitlines()
-            fault = said[-1].removeprefix("umbel: ") if said else f"exit code {child.returncode}"
+            output_lines = output.decode("utf-8", "replace").strip().splitlines()
+            fault = output_lines[-1].removeprefix("umbel: ") if output_lines else f"exit code {child.returncode}"
             if child.returncode < 0:
                 fault = f"the process that ran `initial` {describe_end(child.returncode)}"
             raise CliError(fault if fault.startswith("spec.") else f"spec.app.client: {job.spec.app.client}: {fault}")

@@ -78,9 +78,9 @@ def describe(
         state.mkdir()
         dataset = Dataset(silo.dataset, data.get(silo.dataset), (tables or {}).get(silo.dataset))
         context = Context(silo.name, dataset, job.spec.settings().of(silo.name), job.spec.seed, state_dir=state)
-        count, said = _of_silo(copier(app)(), context)
+        count, summary = _of_silo(copier(app)(), context)
         counts.append(count)
-        yield f"  {silo.name}: {said}"
+        yield f"  {silo.name}: {summary}"
     yield from _too_few(job, counts)
     if len(job.spec.silos) > SHOWN:
         yield f"  ({len(job.spec.silos) - SHOWN} more silos are not loaded)"

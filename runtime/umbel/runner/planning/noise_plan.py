@@ -81,14 +81,16 @@ def _in_silos(
             context = Context(silo.name, dataset, settings.of(silo.name), job.spec.seed)
             try:
                 app = load(job.spec.app.client, [str(folder)])
-                said = example_dp.check(app, noise, context)
+                summary = example_dp.check(app, noise, context)
                 with contextlib.suppress(Exception):  # a job that only evaluates has not needed its data so far
                     sizes[silo.name] = int(app.num_examples(context))
             except (Unsupported, LoadError) as error:
                 raise CliError(str(error)) from error
             except Exception as error:
-                said = f"the noise is not known, since the client's code raised {described(error)}; is --data missing?"
-            lines.append(f"  {silo.name}: {said}")
+                summary = (
+                    f"the noise is not known, since the client's code raised {described(error)}; is --data missing?"
+                )
+            lines.append(f"  {silo.name}: {summary}")
     yield from lines
     yield from _high_delta(noise.terms.delta, noise.terms.unit, sizes)
 

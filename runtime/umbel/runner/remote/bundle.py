@@ -57,17 +57,17 @@ class RunBundle(BaseModel, frozen=True):
             CliError: The file is unreadable, is not a bundle, or comes from a later release.
         """
         remedy = "copy the file that `umbel run --remote` has written"
-        own = metadata.version("umbel")
+        installed = metadata.version("umbel")
         try:
             content = json.loads(path.read_bytes())
             version = content["terms"]["version"]
-            if _release(version) <= _release(own):
+            if _release(version) <= _release(installed):
                 return cls.model_validate(content)
         except OSError as error:
             raise CliError(f"{path}: {error.strerror}; {remedy}") from None
         except (ValueError, LookupError, TypeError):
             raise CliError(f"{path}: is not the bundle of a run; {remedy}") from None
-        raise CliError(f"{path}: the run has Umbel {version}, and this machine has {own}; install {version} here")
+        raise CliError(f"{path}: the run has Umbel {version}, and this machine has {installed}; install {version} here")
 
 
 def _release(version: str) -> list[int]:

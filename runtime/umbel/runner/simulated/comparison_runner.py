@@ -107,16 +107,16 @@ class ComparisonRunner:
         found = records.read(run.history)
         variant.runs.append(
             ComparedRun(
-                seed,
-                found,
-                report,
-                failure,
-                energy.read(run.energy),
-                plan.baseline,
-                ended.sites,
-                all_warnings(run),
-                records.read_initial(run.initial_evaluation),
-                _compute_local_gains(plan, self._federated, ended) if plan.baseline == "local" else (),
+                seed=seed,
+                records=found,
+                report=report,
+                failure=failure,
+                energy=energy.read(run.energy),
+                baseline=plan.baseline,
+                sites=ended.sites,
+                warnings=all_warnings(run),
+                initial=records.read_initial(run.initial_evaluation),
+                gains=_compute_local_gains(plan, self._federated, ended) if plan.baseline == "local" else (),
             )
         )
         results = (self.variants, self.target, self.wanted)

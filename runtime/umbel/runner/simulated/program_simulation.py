@@ -74,14 +74,14 @@ def _run(run: RunDirectory, job: FederatedJob, progress: Callable[[str], None]) 
     facts = run.facts
     silos = [
         QuestionContext(
-            silo.name,
-            Dataset(silo.dataset, Path(facts.data[silo.dataset]) if silo.dataset in facts.data else None),
-            copied(spec.settings().of(silo.name)),
-            spec.seed,
-            spec.analysis_json(),
-            tables.of_dataset(facts.tables, silo.dataset),
-            spec.privacy.min_examples,
-            spec.privacy.min_cohort,
+            silo=silo.name,
+            dataset=Dataset(silo.dataset, Path(facts.data[silo.dataset]) if silo.dataset in facts.data else None),
+            config=copied(spec.settings().of(silo.name)),
+            seed=spec.seed,
+            analysis=spec.analysis_json(),
+            table=tables.of_dataset(facts.tables, silo.dataset),
+            min_examples=spec.privacy.min_examples,
+            min_cohort=spec.privacy.min_cohort,
             state_dir=run.silo_state(silo.name),
             by_silo=spec.results.by_silo,
         )

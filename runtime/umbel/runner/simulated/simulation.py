@@ -188,7 +188,7 @@ def simulate(
             plan = with_simulated_trials(run, plan, presenter.note)
     except KeyboardInterrupt:
         write_report(run)
-        return SimulationResult(STOPPED, "", 0, (), 0.0, 0.0)
+        return SimulationResult(outcome=STOPPED, reason="", rounds=0, recent=(), seconds=0.0, simulated=0.0)
     try:
         with _logged(log), imports_from(source):
             plan = prepared(plan, run.server_state, source, presenter.note)
@@ -212,7 +212,14 @@ def _train(
         check_memory(plan, simulator.layout.update_layout().nbytes)
         for warning in simulation_warnings(machines.source):
             faults(warning)
-        progress = _Progress(run, app, simulator, presenter, faults, PersonalModels(run, app, simulator.clients))
+        progress = _Progress(
+            run,
+            app,
+            simulator,
+            presenter=presenter,
+            faults=faults,
+            personal=PersonalModels(run, app, simulator.clients),
+        )
         try:
             with measuring(run), run.history.open("a", buffering=1, encoding="utf-8") as file:
                 ended = tracked(run, plan, presenter, file, progress.run)
@@ -343,7 +350,14 @@ class _Progress:
         reason = f"{end.reason}: {end.message}" if end and outcome == "Failed" else end.reason if end else ""
         seconds = time.monotonic() - began
         return SimulationResult(
-            outcome, reason, simulator.version, tuple(self._recent), seconds, simulator.now, as_best(self._best), first
+            outcome=outcome,
+            reason=reason,
+            rounds=simulator.version,
+            recent=tuple(self._recent),
+            seconds=seconds,
+            simulated=simulator.now,
+            best=as_best(self._best),
+            resumed=first,
         )
 
     def _write_model(self) -> None:

@@ -47,8 +47,8 @@ def check_plan(plan: SimulationPlan, *, local: bool = True) -> None:
     _check_device_speed(plan)
     for name, path in (plan.settings.data or {}).items():
         paths = _paths(plan, name, path)
-        for found in paths if local else ():
-            check_readable({name: found}, "data")
+        for data_path in paths if local else ():
+            check_readable({name: data_path}, "data")
 
 
 def _check_test_set(plan: SimulationPlan) -> None:

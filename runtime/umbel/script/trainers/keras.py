@@ -160,8 +160,17 @@ def _validate(run: TrainerRun, model: Any, call: dict[str, Any], metrics: KerasM
     x, y, weights = _get_held_out(call, metrics.held_out)
     size = call.get("validation_batch_size") or call.get("batch_size")
     steps = call.get("validation_steps")
-    # `KerasTest` loads the task's model, once `evaluate` has built the weights. The 0 is ``verbose``.
-    values = model.evaluate(x, y, size, 0, weights, steps, [KerasTest(run, metrics.held_out)], return_dict=True)
+    # `KerasTest` loads the task's model, once `evaluate` has built the weights.
+    values = model.evaluate(
+        x,
+        y,
+        batch_size=size,
+        verbose=0,
+        sample_weight=weights,
+        steps=steps,
+        callbacks=[KerasTest(run, metrics.held_out)],
+        return_dict=True,
+    )
     metrics.pool(model, values)
 
 
