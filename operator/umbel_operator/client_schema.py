@@ -315,7 +315,11 @@ class ClientModel(HubModel):
 
 
 def checked(obj: Mapping[str, Any]) -> ClientModel:
-    """Raises ValueError with every fault in one line."""
+    """Validates a FederatedClient, and returns its model.
+
+    Raises:
+        ValueError: If the object is invalid. The message lists every fault in one line.
+    """
     try:
         return ClientModel.model_validate(obj)
     except ValidationError as error:

@@ -21,7 +21,9 @@ FILLED_LATER = frozenset({"PersistentVolumeClaim"})
 class AppliedDigest:
     """The two digests that tell whether an applied object has to be applied again.
 
-    ``wanted``: digest of the object that was applied. ``stored``: digest of its content as the API server then had it.
+    Attributes:
+        wanted: The digest of the object that was applied.
+        stored: The digest of the object's content as the API server stored it at that time.
     """
 
     wanted: str
@@ -49,9 +51,13 @@ def stored(live: Mapping[str, Any]) -> str:
 
 
 def same(wanted: Mapping[str, Any], live: Mapping[str, Any] | None, applied: AppliedDigest | None) -> bool:
-    """Whether ``live`` still is ``wanted`` (not stamped) as it was applied. ``applied``: what this process has applied;
-    None if an earlier process applied the object. Then its content is compared, because somebody may have changed it
-    since."""
+    """Whether ``live`` is unchanged since ``wanted`` was applied.
+
+    Args:
+        wanted: The object without its digest annotation.
+        applied: The digests of what this process has applied, or None if an earlier process applied the object. The
+            content is then compared, because somebody may have changed it since.
+    """
     if live is None:
         return False
     said = (live["metadata"].get("annotations") or {}).get(DIGEST)

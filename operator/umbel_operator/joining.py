@@ -54,9 +54,10 @@ class BundleError(UmbelError):
 class Bundle:
     """An invitation: what a silo's agent needs to join a hub.
 
-    ``url``: the address of the join service, or with wss:// that of the hub's entrance. ``authorities``: PEM; the silo
-    trusts no others to be the join service. ``expires``: when the invitation ends, for people. The hub decides whether
-    it has ended.
+    Attributes:
+        url: The address of the join service, or a wss:// address of the hub's entrance.
+        authorities: The only CAs that the silo trusts to identify the join service, as PEM.
+        expires: When the invitation expires, for display only. The hub decides whether it has expired.
     """
 
     silo: str
@@ -82,7 +83,11 @@ class Bundle:
 
 
 def read_bundle(path: Path) -> Bundle:
-    """Raises BundleError."""
+    """Reads and validates the file that `umbel silo invite` has written.
+
+    Raises:
+        BundleError: If the file cannot be read, or is not a valid bundle.
+    """
     try:
         found = document.parse(str(path), read_text(path), yaml.SafeLoader)
     except OSError as error:

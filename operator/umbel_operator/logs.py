@@ -69,12 +69,19 @@ def warning(event: str, **fields: object) -> None:
 
 
 def error(event: str, *, trace: bool = False, **fields: object) -> None:
-    """``trace``: adds the traceback of a bug; only within an except clause."""
+    """Logs an event as an error.
+
+    Args:
+        trace: Whether to add the traceback of a bug. Use it only within an except clause.
+    """
     _log(logging.ERROR, event, fields, trace=trace)
 
 
 class BoundedWarnings:
-    """For warnings that others can cause at any rate. In a minute, it logs each line once, and only a few lines."""
+    """A rate limit for warnings that others can cause at any rate.
+
+    Within a minute, it logs each distinct line once, and only a few lines in total.
+    """
 
     def __init__(self) -> None:
         self._since = float("-inf")

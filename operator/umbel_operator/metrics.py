@@ -71,7 +71,8 @@ POINTS = tuple(str(place) for place in range(MOST_POINTS))
 class MetricDeclaration:
     """The declaration of one Prometheus metric.
 
-    ``labels``: the possible values of each label; ``()`` if the job defines them.
+    Attributes:
+        labels: The possible values of each label, or ``()`` if the job defines the values.
     """
 
     help: str
@@ -136,7 +137,11 @@ class UndeclaredLabel(UmbelError, ValueError):
 
 
 def checked(figures: MetricValues) -> MetricValues:
-    """Raises UndeclaredLabel."""
+    """Checks a job's metric values against their declarations, and returns the values unchanged.
+
+    Raises:
+        UndeclaredLabel: If a metric, a label or a label's value is not declared.
+    """
     for name, values in figures:
         declared = OF_A_JOB.get(name)
         if declared is None:
@@ -225,7 +230,14 @@ class HubMetrics:
             self._jobs.labels(phase).set(counts.get(phase, 0))
 
     def show(self, jobs: Mapping[tuple[str, str], MetricValues], unlisted: int = 0) -> None:
-        """Replaces the metrics of all jobs. ``jobs``: by namespace and name. Raises UndeclaredLabel."""
+        """Replaces the metrics of all jobs.
+
+        Args:
+            jobs: The values of each job, by namespace and name.
+
+        Raises:
+            UndeclaredLabel: If a metric, a label or a label's value is not declared.
+        """
         self._of_jobs.shown = {job: checked(figures) for job, figures in jobs.items()}
         self._unlisted.set(unlisted)
 

@@ -12,8 +12,11 @@ USER = 65532
 
 
 def template(metadata: Mapping[str, Any], spec: Mapping[str, Any], *, fixed_user: bool = True) -> dict[str, Any]:
-    """Returns a pod's metadata and spec, with what all pods have in common. ``spec``: what is special about this one.
-    Its `securityContext` is added to the common one."""
+    """Returns a pod's metadata and spec, completed with the settings that all pods share.
+
+    Args:
+        spec: The settings that are specific to this pod. Its `securityContext` is added to the shared one.
+    """
     return {
         "metadata": dict(metadata),
         "spec": {
@@ -27,8 +30,12 @@ def template(metadata: Mapping[str, Any], spec: Mapping[str, Any], *, fixed_user
 
 
 def pod(*, fixed_user: bool = True) -> dict[str, Any]:
-    """Returns a pod's securityContext. ``fixed_user``: False if the cluster chooses user and groups for each namespace
-    and refuses others, as OpenShift does. In both cases the pod's group owns its volumes."""
+    """Returns a pod's securityContext.
+
+    Args:
+        fixed_user: False if the cluster chooses the user and groups for each namespace and refuses others, as OpenShift
+            does. In both cases the pod's group owns its volumes.
+    """
     own = {"runAsUser": USER, "runAsGroup": USER, "fsGroup": USER} if fixed_user else {}
     return {
         "runAsNonRoot": True,

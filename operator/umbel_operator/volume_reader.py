@@ -46,9 +46,15 @@ POLL_SECONDS = 0.15
 
 @dataclass(frozen=True, slots=True)
 class VolumeClaim:
-    """A PersistentVolumeClaim. ``image``, ``labels``: of the reading pod, which takes the fields `INHERITED`, more
-    labels and its annotations from ``pod``. ``user``: the pod that may have mounted the volume now. ``shared``: the
-    reading pod of several commands; without it, each gets its own."""
+    """A PersistentVolumeClaim, with the settings of the pod that reads it.
+
+    Attributes:
+        image: The reading pod's image.
+        pod: The source of the reading pod's `INHERITED` fields, extra labels and annotations.
+        user: The pod that may have the volume mounted now.
+        labels: The reading pod's labels.
+        shared: A reading pod that several commands share. If it is None, each command gets its own pod.
+    """
 
     name: str
     namespace: str

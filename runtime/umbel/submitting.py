@@ -92,9 +92,11 @@ class JobGone(CliError):
 
 @dataclass(frozen=True, slots=True)
 class HubPlace:
-    """Where the job of a run's directory is, so that it can be found again days later. It has no credentials.
+    """The location of a run's job on a hub, so that the job can be found again days later. It holds no credentials.
 
-    ``server``: the hub's API server. ``kubeconfig``: its path, if the user has named one.
+    Attributes:
+        server: The hub's API server.
+        kubeconfig: The kubeconfig's path, if the user has named one.
     """
 
     name: str
@@ -105,7 +107,11 @@ class HubPlace:
 
     @classmethod
     def read(cls, run: RunDirectory) -> Self:
-        """Raises CliError."""
+        """Reads the location that is saved in the run's directory.
+
+        Raises:
+            CliError: If the file is missing or damaged.
+        """
         try:
             return cls(**json.loads(run.hub_job.read_bytes()))
         except (OSError, ValueError, TypeError) as error:
@@ -125,14 +131,21 @@ def find_run(name: str, uid: str) -> Path | None:
 
 
 class HubClient(Protocol):
-    """What the entry point makes of a kubeconfig and a context. ``namespace``: None for the caller's own."""
+    """A connection to a hub, which the entry point creates from a kubeconfig and a context.
+
+    In every method, a ``namespace`` of None means the caller's own namespace.
+    """
 
     def create(self, manifest: dict[str, Any], namespace: str | None) -> SubmittedJob: ...
 
     def attach(self, name: str, namespace: str | None) -> SubmittedJob: ...
 
     def check_name(self, name: str, namespace: str | None, *, replace: bool) -> None:
-        """Raises CliError if `start` would refuse this name, or if the hub cannot be reached."""
+        """Checks that `start` would accept this job name.
+
+        Raises:
+            CliError: If `start` would refuse the name, or if the hub cannot be reached.
+        """
 
     def start(self, manifest: dict[str, Any], namespace: str | None, run: RunDirectory, *, replace: bool) -> None:
         """Creates the job, and notes its `HubPlace` in ``run``. A job of that name is deleted first, if that is safe,

@@ -43,7 +43,11 @@ class ServersSection(Part):
 
 
 def read(text: str) -> ServerSettings:
-    """Raises CliError that lists every fault."""
+    """Parses the JSON value of --servers.
+
+    Raises:
+        CliError: If the value is invalid. The message lists every fault.
+    """
     try:
         said: Any = json.loads(text) if text else {}
         found = ServersSection.model_validate(said)

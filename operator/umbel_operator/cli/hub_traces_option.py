@@ -38,7 +38,11 @@ def options(command: Command) -> Command:
 
 
 def read(*, traces: str, **more: Any) -> TracingSettings | None:
-    """Raises CliError."""
+    """Returns the settings that --traces and its related options give, or None without --traces.
+
+    Raises:
+        CliError: If an option is invalid, or is given without --traces.
+    """
     if not traces:
         for name, given in more.items():
             if given:

@@ -43,8 +43,14 @@ TOKEN_CACHE_SECONDS = 12.0
 
 
 async def invite(kube: Kube, silo: str, namespace: str, url: str, now: float) -> Bundle:
-    """An earlier invitation of this silo becomes invalid, and an agent that has joined or was added loses its access.
-    Raises ApiError or CliError."""
+    """Creates an invitation for a silo.
+
+    An earlier invitation of this silo becomes invalid, and an agent that has joined or was added loses its access.
+
+    Raises:
+        CliError: If the hub cannot invite the silo at this address.
+        ApiError: If a request fails.
+    """
     told = await _published(kube, namespace)
     entrance = told[address.URL]
     if url.startswith("https://") and joining.is_entrance(entrance) and _place(url) == _place(entrance):

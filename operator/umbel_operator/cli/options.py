@@ -29,8 +29,15 @@ CONTEXT = click.option("--context", help="Context of the kubeconfig. Default: th
 def with_hub(
     kubeconfig: Path | None, context: str | None, work: Callable[[Kube], Awaitable[Result]], *, or_pod: bool = False
 ) -> Result:
-    """Runs ``work`` with a connection to the hub. ``or_pod``: for a command with `KUBECONFIG_OR_POD`. Raises CliError
-    for errors of the API server or the kubeconfig, and if the command has connected to another server before."""
+    """Runs ``work`` with a connection to the hub.
+
+    Args:
+        or_pod: Whether to default to the pod's service account. Set it for a command with `KUBECONFIG_OR_POD`.
+
+    Raises:
+        CliError: For errors of the API server or the kubeconfig, and if the command has connected to another server
+            before.
+    """
 
     async def run() -> Result:
         if or_pod:

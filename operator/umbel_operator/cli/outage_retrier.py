@@ -32,7 +32,16 @@ class OutageRetrier:
         self._was_logged_in = False
 
     async def call(self, request: Callable[[], Awaitable[T]], *, uses_pods: bool = False) -> T:
-        """Raises ApiError or AccessError. ``uses_pods``: status 500 may mean that a command has failed for good."""
+        """Sends ``request``, and retries it during an outage.
+
+        Args:
+            uses_pods: Whether the request runs a command in a pod. Status 500 may then mean that the command has failed
+                permanently.
+
+        Raises:
+            ApiError: If the error is not temporary, or the deadline has passed.
+            AccessError: Likewise, for an error of the login.
+        """
         login_ends_at = math.inf
         has_checked_readiness = False
         last_notice = ""
@@ -70,7 +79,10 @@ class OutageRetrier:
             await asyncio.sleep(pause)
 
     async def _is_starting(self) -> bool:
-        """Everybody may read /readyz. An API server refuses that path, by name, only while it has no roles yet."""
+        """Whether the API server is unavailable or still starting, according to /readyz.
+
+        Everybody may read /readyz. An API server refuses that path, by name, only while it has no roles yet.
+        """
         try:
             await self.kube.request("GET", "/readyz")
         except ApiError as error:

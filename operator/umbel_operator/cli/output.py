@@ -18,9 +18,16 @@ from umbel.provenance.record_file import NO_RECORD, Record, locate_record, write
 
 @contextlib.contextmanager
 def writing(path: Path, mode: int = 0o666) -> Iterator[BinaryIO]:
-    """Replaces the file that ``path`` leads to after everything was written, or not at all. Writes directly into
-    anything that is not a regular file, such as a pipe or /dev/stdout. ``mode``: the permissions of a new file. Raises
-    OSError."""
+    """Opens a file that replaces the target of ``path`` only after everything was written.
+
+    Anything that is not a regular file, such as a pipe or /dev/stdout, is written directly.
+
+    Args:
+        mode: The permissions of a new file.
+
+    Raises:
+        OSError: If the file cannot be written.
+    """
     target = path.resolve()
     if is_special(path):
         with path.open("wb") as file:

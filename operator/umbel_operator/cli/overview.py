@@ -28,8 +28,10 @@ Objects = Sequence[Object]
 class HubState:
     """A snapshot of the hub for `umbel hub status`.
 
-    ``now``: the time by the hub's clock, because this machine's may be wrong. ``heartbeat``: Unix time; None if no
-    operator has ever run. ``fault``: why ``keys`` could not be read.
+    Attributes:
+        now: The time by the hub's clock, because this machine's clock may be wrong.
+        heartbeat: The Unix time of the operator's last heartbeat, or None if no operator has ever run.
+        fault: Why ``keys`` could not be read.
     """
 
     now: float
@@ -42,7 +44,11 @@ class HubState:
 
 
 async def read_state(kube: Kube, namespace: str) -> HubState:
-    """Raises ApiError."""
+    """Reads a snapshot of the hub whose operator runs in ``namespace``.
+
+    Raises:
+        ApiError: If a request fails.
+    """
     lease = await kube.get(LEASE, HEARTBEAT, namespace)
     renewed = ((lease or {}).get("spec") or {}).get("renewTime")
     secret = await kube.get(SECRET, CA_SECRET, namespace)

@@ -71,10 +71,13 @@ class Admin:
             await self._session.close()
 
     async def status(self, address: str, job: str, namespace: str) -> dict[str, Any]:
-        """Returns the fields of ``/status`` that a reconcile looks at, and its countdowns. ``address``: host:port.
+        """Returns the fields of ``/status`` that a reconcile reads, and the server's countdowns.
 
-        It also asks the server not to exit after the job's end, because its pod would start it again. An earlier
-        version ignores that.
+        The request also asks the server not to exit after the job's end, because its pod would start it again. An
+        earlier version of the server ignores that.
+
+        Args:
+            address: The admin port, as host:port.
         """
         status = await self._call("GET", address, "/status?stay=true", job, namespace)
         return {name: status[name] for name in (*READ, *COUNTDOWNS) if name in status}

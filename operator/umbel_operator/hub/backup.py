@@ -18,8 +18,10 @@ METADATA = ("name", "namespace", "labels", "annotations")
 class HubBackup(BaseModel):
     """The content of a hub's backup.
 
-    ``invitations``: the Secret with the registered key, by silo. ``volumes``: only the claims, not their content. Each
-    job has its uid in its status.
+    Attributes:
+        invitations: The Secret with the registered key, by silo.
+        jobs: The FederatedJobs. Each job has its uid in its status.
+        volumes: Only the volume claims, not their content.
     """
 
     kind: Literal["HubBackup"]
@@ -32,7 +34,12 @@ class HubBackup(BaseModel):
 
 
 async def take(kube: Kube, namespace: str) -> HubBackup:
-    """``namespace``: the operator's. Raises CliError or ApiError."""
+    """Reads a backup of the hub whose operator runs in ``namespace``.
+
+    Raises:
+        CliError: If no operator has run in that namespace.
+        ApiError: If a request fails.
+    """
     authority = await kube.get(SECRET, CA_SECRET, namespace)
     if authority is None:
         raise CliError(f"namespace {namespace} has no Secret {CA_SECRET}: no operator has run there")

@@ -55,7 +55,11 @@ def _ended_at(obj: Object) -> float:
 
 
 def job_metrics(obj: Object, certificates: Iterable[float]) -> MetricValues:
-    """``certificates``: Unix times when the certificates of the job's silos expire."""
+    """Returns the values of the metrics about one FederatedJob.
+
+    Args:
+        certificates: The Unix times at which the certificates of the job's silos expire.
+    """
     return dict(_figures(obj, list(certificates)))
 
 
@@ -166,7 +170,10 @@ def _privacy(spec: Mapping[str, Any], status: Mapping[str, Any]) -> Iterator[tup
 
 
 def _last_rounds(history: list[Mapping[str, Any]]) -> Iterator[tuple[Key, float]]:
-    """A restarted server may release an evaluation in a record of its own, to which nobody was invited."""
+    """Yields the metrics about the latest rounds in the history.
+
+    A restarted server may release an evaluation in a record of its own, to which nobody was invited.
+    """
     attempts = [entry["members"] for entry in history if (entry.get("members") or {}).get("invited")]
     for stage in STAGES if attempts else ():
         yield ("fl_federatedjob_round_clients", (stage,)), attempts[-1].get(stage.replace("timed_out", "timedOut"), 0)
@@ -202,7 +209,7 @@ def _curve(status: Mapping[str, Any]) -> Iterator[tuple[Key, float]]:
 
 
 def _curve_of_history(status: Mapping[str, Any]) -> tuple[Point, ...]:
-    """A server of Umbel 0.2 or earlier reports no curve. Its job shows the rounds that the status still has."""
+    """Builds the curve from the rounds in the status, since a server of Umbel 0.2 or earlier reports no curve."""
     records = []
     for entry in status.get("history") or ():
         record = {"round": entry["round"]}

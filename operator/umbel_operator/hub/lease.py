@@ -41,8 +41,10 @@ class LeaseLost(CliError):
 class OperatorLease:
     """The Lease as one operator sees it.
 
-    ``acquired``: is set once this operator is the holder. ``echoed``: when the watch last returned one of its latest
-    renewals, by the monotonic clock. ``idle_since``: the Unix time since when it cannot reconcile, for `umbel status`.
+    Attributes:
+        acquired: Is set once this operator holds the Lease.
+        echoed: When the watch last returned one of this operator's latest renewals, by the monotonic clock.
+        idle_since: The Unix time since which this operator has been unable to reconcile, for `umbel status`.
     """
 
     def __init__(self, kube: Kube, namespace: str) -> None:
@@ -140,8 +142,13 @@ class OperatorLease:
                     await self._kube.patch(LEASE, HEARTBEAT, self._namespace, patch)
 
     def check_write(self, path: str) -> None:
-        """Raises ApiError if this operator has held the Lease, and another one may have it by now. ``path``: of the
-        request. An operator that waits for the Lease answers silos that join, and may write for them."""
+        """Checks that this operator may send a write request to the URL path ``path``.
+
+        An operator that still waits for the Lease answers silos that join, and may write for them.
+
+        Raises:
+            ApiError: If this operator has held the Lease, and another operator may hold it by now.
+        """
         is_overdue = self.acquired.is_set() and time.monotonic() > self._renewed + WRITE_SECONDS
         if is_overdue and not path.startswith(LEASE.path(self._namespace)):
             raise ApiError(0, "LeaseExpired", "the operator writes nothing until it has renewed its Lease")

@@ -98,7 +98,10 @@ async def serve(
 
 
 async def _load_ca(kube: Kube, settings: HubSettings, lease: OperatorLease, metrics: HubMetrics) -> hub_ca.HubCA:
-    """An operator without a CA renews its Lease and looks alive. So its metrics and its Lease have to tell of that."""
+    """Loads or creates the hub's CA, and records a failure in the metrics and the Lease.
+
+    An operator without a CA still renews its Lease, and would otherwise look healthy.
+    """
     try:
         ca = await hub_ca.load_or_create(kube, settings)
     except Exception as error:

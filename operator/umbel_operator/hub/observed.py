@@ -21,7 +21,11 @@ def key(obj: Object) -> Key:
 
 @dataclass(frozen=True, slots=True)
 class SiloState:
-    """A Silo as the hub knows it. ``alive``: whether its agent reports; None if it has never reported."""
+    """A Silo as the hub knows it.
+
+    Attributes:
+        alive: Whether the silo's agent is reporting, or None if it has never reported.
+    """
 
     name: str
     labels: Mapping[str, str] = field(default_factory=dict)
@@ -61,8 +65,13 @@ class TlsFiles:
 
 @dataclass(frozen=True, slots=True)
 class WriteFailure:
-    """A failure to write or delete a silo's FederatedClient, with the API server's message. ``tries``: how often it has
-    failed. ``until``: Unix time of the next try."""
+    """A failure to write or delete a silo's FederatedClient.
+
+    Attributes:
+        message: The API server's message.
+        tries: How often the request has failed.
+        until: The Unix time of the next try.
+    """
 
     message: str
     tries: int
@@ -71,12 +80,14 @@ class WriteFailure:
 
 @dataclass(frozen=True, slots=True)
 class Occupant:
-    """An object that has a name which the job needs, but not the job's label.
+    """An object that has a name which the job needs, but lacks the job's label.
 
-    ``owner`` is "Job" if the object may be applied over: it is this job's own without its label, or was left by an
-    earlier job. "Garbage" means that its owner is an earlier job of this name, so Kubernetes' garbage collector should
-    delete it. "Terminating" means that it is about to be deleted. "Foreign" means that somebody else owns it; it is
-    never written to. ``job_uid``: the label that it has instead of this job's.
+    Attributes:
+        owner: "Job" if the object may be overwritten: it is this job's own object without its label, or was left by an
+            earlier job. "Garbage" if its owner is an earlier job of this name, so that Kubernetes' garbage collector
+            should delete it. "Terminating" if it is about to be deleted. "Foreign" if somebody else owns it; such an
+            object is never written to.
+        job_uid: The job uid in the object's label, which is not this job's uid.
     """
 
     owner: Literal["Job", "Garbage", "Terminating", "Foreign"]
@@ -134,12 +145,17 @@ def with_written(seen: Observed, written: Iterable[Object]) -> Observed:
 
 @dataclass(frozen=True, slots=True)
 class ServerInstructions:
-    """The members and the current settings of a job, as the operator sends them to its server.
+    """The members and the current settings of a job, as the operator sends them to the job's server.
 
-    ``epoch``: the server epoch. ``queued``: members whose clients wait in a scheduler's queue. ``updates``, ``quorum``:
-    as resolved from the manifest. ``settings``: the `config` of each silo that has one, by its name. ``keys``: see
-    `pinned_keys`. ``starting``: members for whose clients round 1 waits. ``timeouts``: empty if the server
-    takes none.
+    Attributes:
+        epoch: The server epoch.
+        updates: rounds.updates, as resolved from the manifest.
+        quorum: rounds.quorum, as resolved from the manifest.
+        queued: The members whose clients wait in a scheduler's queue.
+        settings: The `config` of each silo that has one, by the silo's name.
+        keys: See `pinned_keys`.
+        starting: The members for whose clients round 1 waits.
+        timeouts: Empty if the server accepts no timeouts.
     """
 
     epoch: int

@@ -26,8 +26,15 @@ STOPPED_SECONDS = 30.0  # without a heartbeat; a second operator would have take
 
 
 async def restore(kube: Kube, backup: HubBackup, namespace: str, skipped: Collection[str]) -> int:
-    """Returns the number of jobs. ``skipped``: jobs to leave out, as namespace/name. Raises ApiError, and before
-    anything is written CliError with one line for each obstacle."""
+    """Writes the backup's objects into the hub, and returns the number of restored jobs.
+
+    Args:
+        skipped: The jobs to leave out, as namespace/name.
+
+    Raises:
+        CliError: Before anything is written, with one line for each obstacle.
+        ApiError: If a request fails.
+    """
     jobs = [job for job in backup.jobs if _title(job) not in skipped]
     faults = [await _ca_fault(kube, backup, namespace)]
     faults += [f"--skip {name}: the backup has no such job" for name in {*skipped} - {*map(_title, backup.jobs)}]
@@ -59,7 +66,11 @@ async def restore(kube: Kube, backup: HubBackup, namespace: str, skipped: Collec
 
 
 async def _operator_fault(kube: Kube, namespace: str, *, wait: bool) -> str:
-    """``wait``: whether to wait until a recent heartbeat is either renewed or old."""
+    """Returns an error message if the operator may still be running, and otherwise "".
+
+    Args:
+        wait: Whether to wait until a recent heartbeat is either renewed or has become old.
+    """
     first = await _heartbeat(kube, namespace)
     renewed = first
     while renewed and kube.now() - seconds(renewed) <= STOPPED_SECONDS:

@@ -17,9 +17,11 @@ JITTER_SECONDS = 10.0  # two readings of one deadline differ by less, since a re
 
 @dataclass(frozen=True, slots=True)
 class RoundTimes:
-    """When the open round's training has to end, and when the job will probably end. Unix times; None if unknown.
+    """The deadline of the open round and the expected end of the job, as Unix times. None means unknown.
 
-    ``stage``: the server epoch, the last released attempt and the total of rounds for which they were taken.
+    Attributes:
+        deadline: When the open round's training has to end.
+        stage: The server epoch, the last released attempt and the total of rounds for which the times were computed.
     """
 
     deadline: float | None = None
@@ -28,7 +30,11 @@ class RoundTimes:
 
 
 def update_round_times(before: RoundTimes, status: Mapping[str, Any], now: float) -> RoundTimes:
-    """``status``: the answer that the server has given at the Unix time ``now``."""
+    """Returns new times if the job's stage or the round's deadline has changed, and otherwise ``before``.
+
+    Args:
+        status: The answer that the server gave at the Unix time ``now``.
+    """
     released = [(entry["round"], entry["attempt"]) for entry in status.get("history", [])[-1:]]
     stage = (status.get("epoch"), *released, status.get("total"))
     to_deadline, to_end = (status.get(name) for name in COUNTDOWNS)

@@ -11,10 +11,14 @@ from typing import Any
 class TracingSettings:
     """The settings of the collector to which the servers of all jobs send one trace per round.
 
-    ``endpoint``: http(s)://host[:port], for OTLP over HTTP. ``headers_secret``: name of a Secret in the job's own
-    namespace, whose key ``headers`` holds ``name=value,…``; no headers are sent if it does not exist. ``namespace``,
-    ``cidrs``: where the collector is, for the servers' NetworkPolicy; it may be anywhere if neither is given.
-    ``ports``: the ports of the collector's pods, if they differ from the endpoint's port.
+    Attributes:
+        endpoint: http(s)://host[:port], for OTLP over HTTP.
+        headers_secret: The name of a Secret in the job's own namespace, whose key ``headers`` holds ``name=value,…``.
+            No headers are sent if the Secret does not exist.
+        namespace: The collector's namespace, for the servers' NetworkPolicy.
+        cidrs: The collector's address ranges, for the same policy. Without ``namespace`` and ``cidrs``, the collector
+            may be anywhere.
+        ports: The ports of the collector's pods, if they differ from the endpoint's port.
     """
 
     endpoint: str
@@ -28,9 +32,14 @@ class TracingSettings:
 class ServerSettings:
     """The settings of this cluster for the servers of all jobs.
 
-    ``fixed_user``: as in `restricted.pod`. ``pod_labels``, ``pod_annotations``: added to their pods. The others are for
-    Services of type LoadBalancer: ``balancer_annotations``, ``balancer_class`` (empty for the cluster's default), and
-    ``traffic_policy``, their externalTrafficPolicy. ``placement``: fields of a pod's spec for the scheduler.
+    Attributes:
+        fixed_user: As in `pod_security.pod`.
+        pod_labels: Extra labels for the servers' pods.
+        pod_annotations: Extra annotations for the servers' pods.
+        balancer_annotations: Annotations for Services of type LoadBalancer.
+        balancer_class: The loadBalancerClass of such Services. Empty for the cluster's default.
+        traffic_policy: The externalTrafficPolicy of such Services.
+        placement: The scheduling fields of a pod's spec.
     """
 
     fixed_user: bool = True
@@ -46,10 +55,13 @@ class ServerSettings:
 class HubSettings:
     """The settings of a hub's operator.
 
-    ``namespace``: the operator's own, which holds the CA's Secret and the heartbeat. ``operator_labels``: the labels of
-    the operator's pod, which may reach the servers' admin port. ``certificate_hours``: how long certificates live.
-    ``analysis_image``: for analyses that name no image. ``submitters_checked``: whether an admission policy keeps
-    authors from forging a job's `names.SUBMITTER`. ``entrance``: the entrance's URL, wss://host[:port]; "" without one.
+    Attributes:
+        namespace: The operator's namespace, which holds the CA's Secret and the heartbeat.
+        certificate_hours: How long certificates are valid.
+        operator_labels: The labels of the operator's pod, which may reach the servers' admin port.
+        analysis_image: The image for analyses that name no image.
+        submitters_checked: Whether an admission policy keeps authors from forging a job's `names.SUBMITTER`.
+        entrance: The entrance's URL, wss://host[:port], or "" if the hub has no entrance.
     """
 
     namespace: str = "umbel-system"
@@ -67,9 +79,12 @@ class HubSettings:
 class JoinSettings:
     """The settings of the join service: where it listens, and which addresses it gives to silos.
 
-    ``url``: where silos reach the service. ``api_url``: where they reach the hub's API; empty if they use the
-    operator's own address. ``api_authorities``: PEM of the CAs of that address; None for those that the operator
-    trusts, empty for the public ones. ``for_entrance``: where it listens for the entrance, if the hub has one.
+    Attributes:
+        url: Where silos reach the join service.
+        api_url: Where silos reach the hub's API server. Empty if they use the same address as the operator.
+        api_authorities: The CAs of that address, as PEM. None for the CAs that the operator trusts, and empty for the
+            public CAs.
+        for_entrance: Where the service listens for the entrance, if the hub has one.
     """
 
     host: str

@@ -41,8 +41,11 @@ SERVERS = f"{names.MANAGED_BY}=umbel,{names.JOB_UID}"  # the StatefulSets of all
 class Uninstall:
     """The steps that prepare a hub for its removal.
 
-    ``namespace``, ``deployment``: the operator's namespace and Deployment. ``seconds``: the time limit for all waits
-    together, except the one for the operator's pod. ``say``: called with one line for each step.
+    Args:
+        namespace: The operator's namespace.
+        deployment: The operator's Deployment.
+        seconds: The time limit for all waits together, except the wait for the operator's pod.
+        say: Called with one line of output for each step.
     """
 
     def __init__(

@@ -56,7 +56,11 @@ class Image:
 
 
 def read_image(source: ImageSource) -> Image:
-    """Raises CliError."""
+    """Reads an image's digest and platforms from ``source``.
+
+    Raises:
+        CliError: If the image cannot be fetched, or is not a valid container image.
+    """
     top = source.manifest(source.image.digest)
     name = replace(source.image, digest=f"sha256:{hashlib.sha256(top).hexdigest()}")
     try:
@@ -149,7 +153,10 @@ def _settings(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
 
 
 def _variables(assignments: list[str]) -> Iterator[tuple[str, str]]:
-    """A variable can stand twice, and programs disagree on which value counts. So all its values are kept."""
+    """Returns a label and the values of each environment variable.
+
+    A variable can be assigned twice, and programs disagree on which value counts. So all its values are kept.
+    """
     values: dict[str, list[str]] = {}
     for assignment in assignments:
         name, _, value = assignment.partition("=")

@@ -29,7 +29,11 @@ class ImageReference:
 
     @classmethod
     def parse(cls, name: str) -> ImageReference:
-        """Raises ValueError."""
+        """Splits an image name into its parts, and fills in the default registry and tag.
+
+        Raises:
+            ValueError: If ``name`` is not the name of an image.
+        """
         match = _NAME.fullmatch(name)
         if match is None:
             raise ValueError("is not the name of an image; write REGISTRY/NAME:TAG or REGISTRY/NAME@sha256:…")

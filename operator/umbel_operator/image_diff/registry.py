@@ -50,7 +50,7 @@ class Repository:
         self._client.close()
 
     def manifest(self, digest: str) -> bytes:
-        """``digest``: "" for the manifest that the image's tag names."""
+        """Fetches the manifest with ``digest``, or the manifest of the image's tag if ``digest`` is empty."""
         chunks = self._chunks(f"manifests/{digest or self.image.tag}", digest, LARGEST_MANIFEST_BYTES)
         return b"".join(chunks)
 

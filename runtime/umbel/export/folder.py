@@ -124,7 +124,11 @@ def _running(request: ExportRequest, log: Path) -> Iterator[subprocess.Popen[byt
 
 
 def _check_record(source: Source) -> None:
-    """Raises ExportError unless the record is the model's, so that the card never has another model's metrics."""
+    """Checks that the record belongs to the model, so that the card never shows another model's metrics.
+
+    Raises:
+        ExportError: If the record does not match the model.
+    """
     if source.record:
         matches, verdict = check_model(source.model, source.record)
         if not matches:

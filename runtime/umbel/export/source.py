@@ -82,7 +82,14 @@ class Source:
 
 
 def find_source(path: Path, model: Path | None, *, best: bool) -> Source:
-    """``path``: a run's directory, a manifest, or a folder with a job.yaml. Raises UmbelError."""
+    """Finds the model to export, together with its job, record and settings.
+
+    Args:
+        path: A run's directory, a manifest, or a folder with a job.yaml.
+
+    Raises:
+        UmbelError: If the arguments do not lead to a model that can be exported.
+    """
     if path.suffix == ".safetensors":
         raise ExportError(f"{path}: is a model; name its run's directory, or its manifest with --model {path}")
     manifest = manifest_path(path)

@@ -24,7 +24,11 @@ def asked_for(options: Sequence[str]) -> str:
 
 
 def refuse_other_than(asked: str, builder: Builder, image: str) -> None:
-    """Raises CliError unless the image has the architecture that was asked for. buildah's cache ignores it."""
+    """Checks that the image has the requested architecture, because buildah's cache ignores the architecture.
+
+    Raises:
+        CliError: If the image was built for another architecture.
+    """
     if asked in ARCHITECTURES.values() and (label := builder.architecture(image)) not in ("", asked):
         raise CliError(
             f"{image} was built for {label}, and not for {asked}; give --build-option=--no-cache, and check that the "
@@ -33,10 +37,13 @@ def refuse_other_than(asked: str, builder: Builder, image: str) -> None:
 
 
 def refuse_wrong_label(builder: Builder, image: str) -> None:
-    """Raises CliError if the image's programs are for another processor than its label says.
+    """Checks that the image's programs are for the architecture in its label.
 
     A builder labels the image as it was told to, even if the base image exists for another architecture only. Nodes
     trust the label, and the pod then fails with "exec format error".
+
+    Raises:
+        CliError: If the programs are for another architecture.
     """
     label = builder.architecture(image)
     if label not in ARCHITECTURES.values():

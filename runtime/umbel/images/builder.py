@@ -48,10 +48,13 @@ class PushFailed(CliError):
 
 @dataclass(frozen=True, slots=True)
 class Builder:
-    """A program that builds images. All methods raise CliError.
+    """A program that builds images. All methods raise CliError on failure.
 
-    ``program``: its command. ``kind``: which of `PROGRAMS` it really is; the package podman-docker installs podman as
-    `docker`. ``options``: more options of its `build`. ``plain_http``: a registry that is reached without TLS.
+    Attributes:
+        program: The builder's command.
+        kind: Which of `PROGRAMS` the command really is. The package podman-docker installs podman as `docker`.
+        options: Extra options for the builder's `build`.
+        plain_http: A registry that is reached without TLS.
     """
 
     program: str
@@ -78,8 +81,12 @@ class Builder:
     def build(
         self, image: str, containerfile: Path, context: Path, arguments: Mapping[str, str], code_remedy: str = ""
     ) -> None:
-        """Shows the builder's output on stderr. Empty ``arguments`` are left out. ``code_remedy``: what to do if the
-        job's own code fails."""
+        """Builds the image, and shows the builder's output on stderr.
+
+        Args:
+            arguments: The build arguments. Empty values are left out.
+            code_remedy: The advice to give if the job's own code fails.
+        """
         base = arguments.get("BASE", "")
         command = [
             *(self.program, "build", *self._own_build_options(), *self._tls_options(base)),

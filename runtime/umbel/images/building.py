@@ -198,7 +198,11 @@ def _build(
 
 
 def _check(builder: Builder, image: str, job: FederatedJob, settings: BuildSettings) -> None:
-    """Raises CliError if the image would not work in a pod."""
+    """Checks the built image, and prints the results and warnings.
+
+    Raises:
+        CliError: If the image would not work in a pod.
+    """
     architecture.refuse_other_than(architecture.asked_for(settings.options), builder, image)
     if warning := architecture.unasked(builder, image):
         _warn(warning)

@@ -70,9 +70,12 @@ def _training_app(job: FederatedJob, *, optional: bool) -> str:
 
 
 def check_imports(builder: Builder, image: str, job: FederatedJob) -> None:
-    """Raises CodeFailed if the training code of a job with ``spec.prepare`` cannot import a module.
+    """Checks that the training code of a job with ``spec.prepare`` can import its modules.
 
     The code runs without the preparation's result, so any other failure may be expected.
+
+    Raises:
+        CodeFailed: If an import fails.
     """
     if job.spec.prepare is not None and job.spec.app.program is None:
         done = builder.run(image, ["python", "-m", "umbel.images.probe", _training_app(job, optional=True)])
@@ -87,7 +90,11 @@ def _reject_failed_import(image: str, fault: str) -> None:
 
 
 def check_contents(builder: Builder, image: str, job: FederatedJob) -> None:
-    """Raises CliError if the image lacks a package that the manifest needs, or a file that it names."""
+    """Checks that the image has the packages that the manifest needs, and the file that it names.
+
+    Raises:
+        CliError: If a package or the file is missing.
+    """
     for extra in needed_extras(job):
         if builder.run(image, ["python", "-c", f"import {extra.module}"]).returncode:
             remedy = f"add the line umbel[{extra.name}] to requirements.txt"
@@ -121,7 +128,11 @@ def remedy_for_code(job: FederatedJob) -> str:
 
 
 def try_initial(builder: Builder, image: str, job: FederatedJob) -> ImageMeasurement:
-    """Raises CliError if `initial` fails."""
+    """Runs the job's `initial` in the image, and returns the measurements.
+
+    Raises:
+        CliError: If `initial` fails.
+    """
     done = builder.run(image, ["python", "-m", "umbel.images.probe", app_of(job)])
     if done.returncode == 0:
         measured = measurement(done.stdout)._replace(fault=own_fault(done.stderr))

@@ -27,7 +27,7 @@ def read_text(path: Path) -> str:
 
 
 def parse_rules(text: str) -> list[Rule]:
-    """``text``: of an ignore file."""
+    """Parses the text of an ignore file."""
     lines = [line.strip() for line in text.splitlines() if line.strip() and not line.startswith("#")]
     return [(line.startswith("!"), split_pattern(line.lstrip("!"))) for line in lines]
 
@@ -73,7 +73,7 @@ def list_files(folder: Path, rules: Sequence[Rule]) -> Iterator[Path]:
 
 
 def list_copied_files(containerfile: Path, rules: Sequence[Rule]) -> Iterator[Path]:
-    """Yields those of `list_files` that the Containerfile copies."""
+    """Yields the files from `list_files` that the Containerfile copies."""
     sources = list(list_sources(containerfile))
     for path in list_files(containerfile.parent, rules):
         if any(covers(source, path.parts) for source in sources):
@@ -81,7 +81,11 @@ def list_copied_files(containerfile: Path, rules: Sequence[Rule]) -> Iterator[Pa
 
 
 def covers(pattern: Parts, path: Parts, or_below: bool = False) -> bool:
-    """Whether the pattern matches the path or a folder above it. ``or_below``: or may match something in it."""
+    """Whether the pattern matches the path or a folder above it.
+
+    Args:
+        or_below: Whether it also counts if the pattern may match something inside the path.
+    """
     if not pattern or not path:
         return not pattern or or_below
     if pattern[0] == "**":

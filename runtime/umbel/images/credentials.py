@@ -47,8 +47,16 @@ MOST_NAMED = 5  # files in one message
 
 
 def refuse_in(containerfile: Path, program: str) -> None:
-    """Raises CliError if the builder is going to copy a private file that the ignore file does not name in a line like
-    ``!name``. ``program``: the kind of builder."""
+    """Checks, before the build, that the builder will not copy a private file.
+
+    A file is allowed if the ignore file names it in a line like ``!name``.
+
+    Args:
+        program: The kind of builder.
+
+    Raises:
+        CliError: If a private file would be copied.
+    """
     folder = containerfile.parent
     for ignore in context.find_ignore_files(containerfile, program):
         rules = context.read_rules(ignore)
@@ -84,7 +92,11 @@ def publish_sample(containerfile: Path, program: str, sample: str) -> None:
 
 
 def refuse_in_image(builder: Builder, image: str, containerfile: Path) -> None:
-    """Raises CliError if a layer of the image has a private file of the folder that no ignore file names."""
+    """Checks that no layer of the built image holds a private file of the folder, unless an ignore file names it.
+
+    Raises:
+        CliError: If a layer holds such a file, or the image cannot be searched.
+    """
     folder = containerfile.parent
     ignore_files = context.find_ignore_files(containerfile, builder.kind)
     rules = [rule for ignore in ignore_files for rule in context.read_rules(ignore)]
@@ -114,7 +126,11 @@ def _remedy(ignore: Path) -> str:
 
 
 def _private(folder: Path, paths: Iterable[Path], rules: Sequence[Rule]) -> Iterator[tuple[Path, str]]:
-    """Yields the files that must not be published, each with what it is. ``paths``: relative to ``folder``."""
+    """Yields the files that must not be published, each with a description of its kind.
+
+    Args:
+        paths: The files to check, relative to ``folder``.
+    """
     published = [pattern for lets_in, pattern in rules if lets_in]
     for path in paths:
         name = path.parts[:-1] if path.parts[-2:] == GIT_INDEX else path.parts

@@ -44,10 +44,13 @@ class WantedFiles:
 
 
 def search(archive: IO[bytes], paths: Iterable[Path]) -> dict[Path, str]:
-    """Returns those of ``paths`` that are in a layer, each with its path in the image.
+    """Returns the files among ``paths`` that are in a layer, each with its path in the image.
 
-    ``archive``: the image as `docker save` writes it. It is read once, as a stream. Raises UnreadableImageError unless
-    every layer was searched.
+    Args:
+        archive: The image as `docker save` writes it. It is read once, as a stream.
+
+    Raises:
+        UnreadableImageError: If any layer could not be searched.
     """
     wanted = WantedFiles(paths)
     found: dict[Path, str] = {}

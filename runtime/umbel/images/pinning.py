@@ -9,7 +9,11 @@ from umbel.manifest.yaml_io import Loader
 
 
 def with_image(text: str, image: str) -> str:
-    """``text``: a valid manifest. Raises CliError if the edit would change anything else, as with some YAML aliases."""
+    """Returns the text of a valid manifest with ``spec.app.image`` set to ``image``.
+
+    Raises:
+        CliError: If the edit would change anything else, as with some YAML aliases.
+    """
     try:
         wanted = _content(text)
         edited = _edited(text, f'"{image}"')

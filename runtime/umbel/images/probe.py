@@ -39,7 +39,10 @@ NO_COMPILER = "torch has no compiler"  # a line of its own too
 class ImageFacts(NamedTuple):
     """The sizes that were measured by running `initial` in an image.
 
-    ``peak``: the peak memory of `initial`, in bytes. ``values`` and ``size``, in bytes: of the shared model.
+    Attributes:
+        peak: The peak memory of `initial`, in bytes.
+        values: The number of values in the shared model.
+        size: The size of the shared model, in bytes.
     """
 
     peak: int

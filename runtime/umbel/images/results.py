@@ -38,7 +38,12 @@ RUN = "the directory of a run"
 
 
 class JobResult(NamedTuple):
-    """A file, or the folder of an export or a run. ``path``: relative to the job's. ``kind``: like "a model"."""
+    """A result of a job: a file, or the folder of an export or a run.
+
+    Attributes:
+        path: The path relative to the job's folder.
+        kind: A description such as "a model".
+    """
 
     path: Path
     kind: str

@@ -83,8 +83,14 @@ def _approved(old: FederatedJob, new: FederatedJob) -> Iterator[str]:
 
 
 def changed_settings(silos: Mapping[str, Mapping[str, Any]], new: FederatedJob) -> Iterator[str]:
-    """Yields the path of each silo's `config` that has changed. ``silos``: the earlier `config` of every silo, by name.
-    A silo that joins a running job brings its settings. Those of a silo that stays are as fixed as spec.app.config."""
+    """Yields the path of each silo's `config` that has changed.
+
+    A silo that joins a running job brings its own settings. The settings of a silo that stays are as fixed as
+    spec.app.config.
+
+    Args:
+        silos: The earlier `config` of every silo, by name.
+    """
     for number, silo in enumerate(new.spec.silos):
         if silos.get(silo.name, silo.config) != silo.config:
             yield f"spec.silos[{number}].config"
@@ -127,10 +133,11 @@ def state_settings(job: FederatedJob) -> dict[str, Any]:
 
 
 def changed_since(stored: Mapping[str, Any], job: FederatedJob, *, continued: bool = False) -> list[str]:
-    """Returns the paths of the `state_settings` in which ``job`` differs from the ``stored`` ones.
+    """Returns the paths of the `state_settings` in which ``job`` differs from the ``stored`` settings.
 
-    ``continued``: the state is that of another job. Its privacy budget has ended with it, and does not bind this one.
-    Nor do its weights and its test silos.
+    Args:
+        continued: Whether the state comes from another job. That job's privacy budget has ended with it, and does not
+            bind ``job``. Nor do its weights and its test silos.
     """
     unset = dict.fromkeys((_WEIGHTS, _PREPARE, _TEST_SILOS, _INITIAL))
     present, stored = ({**unset, **settings} for settings in (state_settings(job), stored))

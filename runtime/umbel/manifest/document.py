@@ -15,7 +15,14 @@ MAX_BYTES = 1 << 20  # about the largest object that Kubernetes stores
 
 
 def read(path: Path, advice: str, loader: type[yaml.SafeLoader] = Loader) -> Any:
-    """Returns what the file holds. ``advice``: which file to name instead. Raises JobError."""
+    """Reads and parses a YAML file.
+
+    Args:
+        advice: The remedy in an error message, which says which file to name instead.
+
+    Raises:
+        JobError: If the file cannot be read or parsed.
+    """
     return parse(str(path), read_source(path, advice), loader)
 
 
@@ -36,7 +43,14 @@ def read_source(path: Path, advice: str) -> str:
 
 
 def parse(name: str, text: str, loader: type[yaml.SafeLoader] = Loader) -> Any:
-    """Returns what the text holds. ``name``: what errors call the text. Raises JobError."""
+    """Parses YAML text.
+
+    Args:
+        name: The name of the text in error messages.
+
+    Raises:
+        JobError: If the text cannot be parsed.
+    """
     try:
         return yaml.load(text, loader)  # noqa: S506 - a SafeLoader
     except yaml.MarkedYAMLError as error:
@@ -51,7 +65,10 @@ def parse(name: str, text: str, loader: type[yaml.SafeLoader] = Loader) -> Any:
 
 
 def _remedy(error: yaml.MarkedYAMLError, text: str) -> str:
-    """Text that was copied from a web page often has no-break spaces, which look like spaces."""
+    """Returns the advice for a YAML syntax error.
+
+    Text that was copied from a web page often has no-break spaces, which look like spaces.
+    """
     line = error.problem_mark.line if error.problem_mark else 0
     for number, content in list(enumerate(text.split("\n"), 1))[max(0, line - 1) : line + 1]:
         if "\N{NO-BREAK SPACE}" in content:

@@ -13,7 +13,11 @@ SHOWN = 48  # characters of a bad value that an error repeats
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """One fault. ``field``: a path such as ``spec.silos[2].name``, or the name of the file."""
+    """One error in a manifest, with its remedy.
+
+    Attributes:
+        field: A path such as ``spec.silos[2].name``, or the name of the file.
+    """
 
     field: str
     fault: str

@@ -57,7 +57,11 @@ class Operation:
 
 @dataclass(frozen=True, slots=True, order=True)
 class EarlierResult:
-    """A reference to a result of the step with the name ``step``: a column's mean or SD, or a model's prediction."""
+    """A reference to a result of an earlier step: a column's mean or SD, or a model's prediction.
+
+    Attributes:
+        step: The name of the earlier step.
+    """
 
     function: str
     step: str
@@ -72,7 +76,11 @@ Expression = ColumnName | Constant | Operation | EarlierResult
 
 @functools.lru_cache(maxsize=1024)  # a silo evaluates the same text for every batch of rows
 def parse_expression(text: str) -> Expression:
-    """Raises NotationError."""
+    """Parses an expression into a tree.
+
+    Raises:
+        NotationError: If the text is not a valid expression.
+    """
     tokens = Tokens(text)
     expression = _Parser(tokens).expression()
     tokens.end(f"compare with {', '.join(COMPARISONS)}, in or not in, and join conditions with `and` or `or`")
@@ -148,7 +156,7 @@ class _Parser:
         return left
 
     def _signed(self) -> Expression:
-        """As in R and Python, -a^2 is -(a^2), and a^b^c is a^(b^c)."""
+        """Parses a minus sign and powers. As in R and Python, -a^2 is -(a^2), and a^b^c is a^(b^c)."""
         if not self._tokens.take("-"):
             base = self._operand()
             return Operation("^", (base, self._signed())) if self._operator("^", "**") else base

@@ -37,7 +37,11 @@ class NotationError(UmbelError, ValueError):
 
 @dataclass(frozen=True, slots=True, order=True)
 class Factor:
-    """A column, or a function of one. ``arguments``: the exponent of a power, or the knots of a spline."""
+    """A column, or a function of a column.
+
+    Attributes:
+        arguments: The exponent of a power, or the knots of a spline.
+    """
 
     column: str
     function: Literal["", "C", "log", "power", "spline"] = ""

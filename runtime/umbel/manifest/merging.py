@@ -12,7 +12,10 @@ ROLE_KEY = "umbel.dev/role"  # among the settings of a test silo
 
 
 def merge(common: Mapping[str, Any], own: Mapping[str, Any]) -> dict[str, Any]:
-    """Merges ``own`` into ``common``: two mappings key by key, at every depth. Any other value is replaced."""
+    """Returns ``common`` overridden by ``own``.
+
+    Two mappings are merged key by key, at every depth. Any other value is replaced.
+    """
     merged = dict(common)
     for key, value in own.items():
         below = common.get(key)

@@ -22,7 +22,10 @@ USUAL_APP = {"client": "umbel.analytics.preparation:app", "program": "umbel.anal
 
 
 def preparing_silos(spec: Spec) -> tuple[Silo, ...]:
-    """A test silo's data must not shape the model, not even through its scaling."""
+    """Returns the silos that take part in the preparation.
+
+    A test silo's data must not shape the model, not even through its scaling.
+    """
     return spec.quorum_silos
 
 
@@ -48,7 +51,11 @@ def settings_in(terms: Mapping[str, Any]) -> Prepare:
 
 
 def program_job(job: FederatedJob) -> FederatedJob:
-    """Returns the preparation as a job with a program. ``job``: resolved, and one that `asks`."""
+    """Returns the preparation as a job with a program.
+
+    Args:
+        job: A resolved job for which `asks` is true.
+    """
     spec = job.spec
     terms = terms_of(job.spec) or {}
     config = {**spec.settings().common, PREPARATION_KEY: terms}

@@ -16,7 +16,7 @@ Words = tuple[str, str]
 
 
 def faults_of(error: ValidationError, model: type[BaseModel]) -> Iterator[Fault]:
-    """Yields one fault for each error. ``model``: the class that was validated."""
+    """Yields one fault for each error from the validation of the class ``model``."""
     errors = error.errors(include_url=False)
     for details in errors:
         location = details["loc"]

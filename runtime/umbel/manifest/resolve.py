@@ -21,11 +21,14 @@ def resolve(job: FederatedJob, *, simulated: bool = False) -> FederatedJob:
 
     Three fields may stay None: ``rounds.updates`` with a siloSelector, because the silos are not known yet;
     ``rounds.overSelection``, which is then computed from the return rate; and ``rounds.gatherSeconds``, which then
-    follows the timeout. So may the fields that a class of the user's can force; `umbel.algorithms.with_forces` fills
-    them in where that class is at hand.
-    Raises JobError with every fault.
+    follows the timeout. The fields that a user's strategy class can force may also stay None;
+    `umbel.algorithms.with_forces` fills them in where that class is available.
 
-    ``simulated``: leave out the checks that only concern real members.
+    Args:
+        simulated: Whether to skip the checks that only concern real members.
+
+    Raises:
+        JobError: If the job is invalid. The error lists every fault.
     """
     faults = check(job, simulated=simulated)
     if faults:
@@ -67,7 +70,11 @@ def least_quorum(spec: Spec) -> int:
 
 
 def accepts_partial_updates(spec: Spec) -> bool:
-    """Under Everyone, silos send only full updates, even if the strategy has forced another ``partialUpdates``."""
+    """Whether silos may send partial updates.
+
+    With secure aggregation for Everyone, silos send only full updates, even if the strategy has forced another
+    ``partialUpdates``.
+    """
     return spec.rounds.partial_updates != "Refuse" and spec.privacy.secure_aggregation != "Everyone"
 
 
@@ -135,7 +142,12 @@ def _strategy(spec: Spec, rounds: Rounds, *, earlier: bool) -> Strategy:
 
 
 def strategy_parameters(spec: Spec, rounds: Rounds, *, earlier: bool) -> dict[str, float]:
-    """Returns the strategy's parameters with their defaults. ``rounds``: resolved. ``earlier``: as in `Defaults`."""
+    """Returns the strategy's parameters with their defaults.
+
+    Args:
+        rounds: The resolved settings of the rounds.
+        earlier: As in `Defaults`.
+    """
     defaults = _parameter_defaults(spec, rounds, earlier=earlier)
     return strategies.complete(spec.strategy.name, {**defaults, **spec.strategy.parameters})
 

@@ -147,7 +147,11 @@ def _plain_scalar(text: str) -> Any:
 
 
 def _changes(local: Any, stored: Any, location: Location, seen: set[int]) -> Iterator[Fault]:
-    """``seen``: the containers that were compared already, since an alias repeats one."""
+    """Yields a fault for each place where the stored document differs from the local one.
+
+    Args:
+        seen: The ids of the containers that were already compared, since a YAML alias repeats a container.
+    """
     if not isinstance(local, Mapping | list):
         yield from _changed_scalar(local, stored, location)
     elif id(local) not in seen:

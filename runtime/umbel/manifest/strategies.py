@@ -22,7 +22,9 @@ LEAST_THRESHOLD = 3  # silos behind a secure sum
 class Bound:
     """A limit on the value of a strategy's parameter.
 
-    ``allows`` and ``cel``: the same test of a value, which is ``{0}`` in CEL.
+    Attributes:
+        allows: Tests whether a value is within the limit.
+        cel: The same test in CEL, with ``{0}`` for the value.
     """
 
     allows: Callable[[float], bool] = field(compare=False)
@@ -33,8 +35,14 @@ class Bound:
 
 @dataclass(frozen=True, slots=True)
 class Parameter:
-    """A parameter of a strategy. ``default``: None if it must be given. ``above``: ``low`` itself is not allowed.
-    ``below``: ``high`` itself is not allowed. ``integer``: only integers are."""
+    """A parameter of a strategy.
+
+    Attributes:
+        default: None if the parameter is required.
+        above: Whether ``low`` itself is excluded.
+        below: Whether ``high`` itself is excluded.
+        integer: Whether only integers are allowed.
+    """
 
     default: float | None
     low: float
@@ -66,12 +74,15 @@ class Parameter:
 
 @dataclass(frozen=True, slots=True)
 class Profile:
-    """A strategy's parameters, and the settings that it needs, by the path of the field below spec.
+    """A strategy's parameters, and the settings that the strategy needs.
 
-    ``forces``: the only value with which the strategy is correct. ``prefers``: the value that the strategy's authors
-    use. It is the default, and a manifest may give another one. ``papers_step``: a parameter that selects the
-    paper's own step if it is not 0. ``buffered``, ``earlier``: the defaults of parameters in buffered mode, and
-    before 0.5, where they differ.
+    Attributes:
+        forces: The only value with which the strategy is correct, by the field's path below spec.
+        prefers: The value that the strategy's authors use, by the same paths. It is the default, and a manifest may
+            give another value.
+        papers_step: The name of a parameter that selects the paper's own step if it is not 0.
+        buffered: The defaults of parameters in buffered mode, where they differ.
+        earlier: The defaults of parameters before 0.5, where they differ.
     """
 
     summary: str
@@ -241,7 +252,11 @@ USUAL = {path: values[0] for path, values in CHOICES.items()}
 
 
 def usual(*, earlier: bool) -> Mapping[str, str]:
-    """Returns the defaults of the fields that a strategy may force. ``earlier``: those before 0.5."""
+    """Returns the defaults of the fields that a strategy may force.
+
+    Args:
+        earlier: Whether to return the defaults from before 0.5.
+    """
     return {**USUAL, "rounds.partialUpdates": "Rescale"} if earlier else USUAL
 
 

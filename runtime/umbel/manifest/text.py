@@ -26,7 +26,12 @@ ZEROS = (
 
 
 def read_text(path: Path) -> str:
-    """Raises OSError, or UnicodeDecodeError, for which `not_text` returns a message."""
+    """Reads a text file in any Unicode encoding.
+
+    Raises:
+        OSError: If the file cannot be read.
+        UnicodeDecodeError: If the file cannot be decoded. `not_text` returns a message for this error.
+    """
     data = path.read_bytes()
     return data.decode(encoding_of(data))
 

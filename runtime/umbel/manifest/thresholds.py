@@ -40,7 +40,11 @@ def is_rounded(terms: AnalysisTerms) -> bool:
 
 
 def silo_minimum(terms: AnalysisTerms, needed: int = 0) -> int:
-    """Returns the fewest rows that a silo contributes to a step or a column. ``needed``: what a model needs."""
+    """Returns the fewest rows that a silo contributes to a step or a column.
+
+    Args:
+        needed: The number of rows that a model needs.
+    """
     declared = int((terms.analysis or {}).get("minSiloRows") or 1)
     return declared if rules_on_sum(terms) else max(declared, terms.min_examples, needed)
 

@@ -64,7 +64,7 @@ def _list_results(record: Record) -> list[tuple[str, SiloResults]]:
 
 
 def _add_initial_values(results: Sequence[tuple[str, SiloResults]], initial: Record) -> list[tuple[str, SiloResults]]:
-    """Test silos and pooled groups are in no gain, so their baseline comes from the initial model's own table."""
+    """Adds the initial model's metrics as the baseline of test silos and pooled groups, which are in no gain."""
     before = {(silo, own.role, own.examples): own.metrics for silo, own in _list_results(initial)}
     completed = []
     for silo, own in results:
@@ -76,7 +76,11 @@ def _add_initial_values(results: Sequence[tuple[str, SiloResults]], initial: Rec
 
 
 def rows_of(record: Record, initial: Record | None = None) -> list[list[str]]:
-    """Returns the titles, and a row for each silo and for each pooled group. ``initial``: that model's evaluation."""
+    """Returns the column titles, and a row for each silo and for each pooled group.
+
+    Args:
+        initial: The evaluation of the initial model.
+    """
     results = _list_results(record)
     names = sorted({name for _, found in results for name in found.metrics})
     compared = {name for _, own in results for name in own.baselines}

@@ -55,7 +55,11 @@ class Frame:
 
 
 def lines(series: Sequence[Series], unit: Callable[[float], str] | None = None) -> str:
-    """Draw each series as a line. The y axis covers the range of the data. ``unit``: writes an x that is no round."""
+    """Draws each series as a line. The y axis covers the range of the data.
+
+    Args:
+        unit: Formats an x value, if the x axis does not show rounds.
+    """
     xs = [x for s in series for x, _ in s.points]
     ys = [y for s in series for _, y in s.points] + [y for s in series for _, *ends in s.band for y in ends]
     ticks = nice_ticks(min(ys), max(ys))
@@ -77,7 +81,11 @@ def lines(series: Sequence[Series], unit: Callable[[float], str] | None = None) 
 
 
 def bars(series: Sequence[Series], labels: Sequence[str], unit: Callable[[float], str]) -> str:
-    """Draw a stacked bar for each round, or for the mean of several. ``labels``: names of the rounds."""
+    """Draws a stacked bar for each round, or for the mean of several rounds.
+
+    Args:
+        labels: The names of the rounds.
+    """
     groups = grouped(len(labels))
     stacks = [[sum(s.points[i][1] for i in g) / len(g) for s in series] for g in groups]
     top = max((sum(stack) for stack in stacks), default=0.0)
@@ -108,7 +116,7 @@ def bars(series: Sequence[Series], labels: Sequence[str], unit: Callable[[float]
 
 
 def grouped(count: int) -> list[range]:
-    """Divide the rounds into at most MOST_BARS groups of equal size. The last one may be smaller."""
+    """Divides the rounds into at most MOST_BARS groups of equal size. The last one may be smaller."""
     size = max(1, math.ceil(count / MOST_BARS))
     return [range(start, min(count, start + size)) for start in range(0, count, size)]
 
@@ -143,7 +151,7 @@ def number(value: float) -> str:
 
 
 def plain(value: float) -> str:
-    """Format a number of silos, or a mean of such numbers."""
+    """Formats a number of silos, or a mean of such numbers."""
     return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
 
 

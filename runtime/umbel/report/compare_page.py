@@ -44,8 +44,11 @@ SITES_NOTE = "Each final model on each silo's held-out data. Judge local trainin
 class ComparisonTables:
     """The results on the page, which a comparison's folder keeps as JSON for `umbel report --export`.
 
-    ``jobs``, ``sites``: the titles and then the rows. ``notes``: on ``jobs``. ``gains``: over the local baseline, by
-    seed.
+    Attributes:
+        jobs: The table of jobs: the column titles, and then the rows.
+        notes: Notes on the table of jobs.
+        sites: The table of sites, in the same form as ``jobs``.
+        gains: The gains over the local baseline, by seed.
     """
 
     jobs: Sequence[Sequence[str]]

@@ -28,7 +28,11 @@ NO_SITES = (
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """A value that a metric is to reach. ``lower``: the metric has to fall to it."""
+    """A value that a metric should reach.
+
+    Attributes:
+        lower: Whether the metric has to fall to the value rather than rise to it.
+    """
 
     metric: str
     value: float
@@ -44,8 +48,14 @@ class Target:
 
 @dataclass(frozen=True, slots=True)
 class ComparedRun:
-    """A simulation that has ended by itself. ``report``: its path, relative to the comparison's folder. ``energy``: the
-    assumptions for its CO2e. ``baseline``: see `Plan`; it has no server. ``sites``: see `SiteMetrics`."""
+    """A simulation that has ended by itself.
+
+    Attributes:
+        report: The report's path, relative to the comparison's folder.
+        energy: The assumptions for estimating the run's CO2e.
+        baseline: See `Plan`. A baseline has no server.
+        sites: See `SiteMetrics`.
+    """
 
     seed: int
     records: Sequence[Record]
@@ -78,8 +88,9 @@ class Variant:
 class ComparisonColumn:
     """One column in the table of a comparison.
 
-    ``measure`` returns the value of one run: None if it is missing, and infinity if the target was not reached. With
-    ``ratio``, another column compares the means with that of the first variant.
+    Attributes:
+        measure: Returns the value of one run: None if it is missing, and infinity if the target was not reached.
+        ratio: Whether an extra column compares each mean with the first variant's mean.
     """
 
     title: str
@@ -310,7 +321,7 @@ def _grams(run: ComparedRun) -> float:
 
 
 def _to(target: Target, measure: Callable[[ComparedRun], float], run: ComparedRun) -> float | None:
-    """Measure a run up to the first evaluation that reaches the target."""
+    """Measures a run up to the first evaluation that reaches the target."""
     if not any(target.metric in record.evaluate for record in run.records):
         return None
     for place, record in enumerate(run.records, 1):

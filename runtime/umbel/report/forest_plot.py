@@ -31,7 +31,11 @@ LONGEST_NAME = 32  # characters of a silo's name
 
 
 class ForestPlot(NamedTuple):
-    """The drawn figure. ``elements``: of SVG; none if nothing was compared."""
+    """A drawn forest plot.
+
+    Attributes:
+        elements: The SVG elements. Empty if nothing was compared.
+    """
 
     height: int
     elements: list[str]
@@ -39,7 +43,11 @@ class ForestPlot(NamedTuple):
 
 @dataclass(frozen=True)
 class Axis:
-    """The axis of one metric. ``sign``: −1 if it runs backwards."""
+    """The axis of one metric.
+
+    Attributes:
+        sign: −1 if the axis runs backwards, and otherwise 1.
+    """
 
     ticks: Sequence[float]
     sign: int
@@ -54,7 +62,11 @@ class Axis:
 
 
 def draw_gains(gains: Sequence[Gain], by_silo: Mapping[str, SiloResults]) -> ForestPlot:
-    """``by_silo``: the last model's results by silo, if the job publishes them. Each silo then gets a row."""
+    """Draws the gains, with one panel for each metric.
+
+    Args:
+        by_silo: The last model's results by silo, if the job publishes them. Each silo then gets a row.
+    """
     by_metric: dict[str, list[Gain]] = {}
     for gain in select_compared(gains):
         by_metric.setdefault(gain["metric"], []).append(gain)

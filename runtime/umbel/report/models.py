@@ -22,7 +22,11 @@ def select_results(candidates: Sequence[Record], records: Sequence[Record]) -> l
 
 
 def name_model(record: Record, records: Sequence[Record]) -> str:
-    """Returns a name like ``best model (round 3)``. ``records``: those of the whole job."""
+    """Returns a name like ``best model (round 3)`` for the model of ``record``.
+
+    Args:
+        records: All records of the job.
+    """
     if record.round == 0:
         return "initial model"
     roles = []

@@ -20,8 +20,11 @@ dt, dd { float: none; width: auto; padding: 0; }
 
 
 def embedded(page: str) -> str:
-    """``page``: one of Umbel's own. Its style is nested in one rule, so that it leaves the notebook alone. Its links
-    are relative to its file, and become text."""
+    """Converts one of Umbel's own HTML pages into a fragment for a notebook.
+
+    The page's style is nested in one rule, so that it does not affect the notebook. The page's links become plain text,
+    because they are relative to its file.
+    """
     style = page.partition("<style>")[2].partition("</style>")[0]
     style = re.sub(r"(:root|\bbody)(?=\s*\{)", "&", style)
     body = page.partition("<body>")[2].rpartition("</body>")[0]

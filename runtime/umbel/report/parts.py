@@ -13,7 +13,7 @@ AGGREGATES_ONLY = "Released aggregates only: no number in this report belongs to
 
 
 def page(title: str, header: str, sections: Iterable[str], footer: str = AGGREGATES_ONLY) -> str:
-    """``header`` and ``sections`` are HTML."""
+    """Returns a complete HTML page. ``header`` and ``sections`` must already be HTML."""
     return (
         f'<!doctype html>\n<html lang="en">\n<head>\n<meta charset="utf-8">\n'
         f'<meta name="viewport" content="width=device-width, initial-scale=1">\n'
@@ -26,7 +26,11 @@ def page(title: str, header: str, sections: Iterable[str], footer: str = AGGREGA
 
 
 def header(title: str, state: str, kind: str, reason: str = "") -> str:
-    """``kind``: good, bad or open, which gives the state its colour."""
+    """Returns the HTML header of a page.
+
+    Args:
+        kind: "good", "bad" or "open", which sets the colour of the state.
+    """
     told = f'<p class="reason">{html.escape(reason)}</p>' if reason else ""
     return f'<header><h1>{html.escape(title)}</h1><span class="state {kind}">{html.escape(state)}</span>{told}</header>'
 

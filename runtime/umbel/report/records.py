@@ -77,11 +77,18 @@ class SiloResults:
 class Record:
     """A released round.
 
-    ``client_seconds``: from the opening of the round until each update arrived, added up; None if not released.
-    ``seconds``: by phase. ``counts``: number of members, by outcome. ``train``, ``evaluate``: the released metrics.
-    ``withheld``: number of values that were not released, by reason. ``clipped``: number of values outside the declared
-    range, by metric. ``bytes_saved``: by encoding updates. ``update_error``: what rounding has changed in them, as a
-    part of their norm. ``evaluation``: the numbers of ``silos``, ``missing`` silos and ``examples`` of the evaluation.
+    Attributes:
+        client_seconds: The time from the opening of the round until each update arrived, summed over the updates. None
+            if it was not released.
+        seconds: The duration of each phase.
+        counts: The number of members, by outcome.
+        train: The released training metrics.
+        evaluate: The released evaluation metrics.
+        withheld: The number of values that were not released, by reason.
+        clipped: The number of values outside the declared range, by metric.
+        bytes_saved: The bytes saved by encoding the updates.
+        update_error: The rounding error of the updates, as a fraction of their norm.
+        evaluation: The numbers of ``silos``, ``missing`` silos and ``examples`` in the evaluation.
     """
 
     round: int
@@ -131,7 +138,11 @@ class Record:
 
 
 def parse(data: Mapping[str, Any]) -> Record:
-    """Raises KeyError, TypeError or ValueError if ``data`` is not a record. Missing numbers count as 0."""
+    """Builds a record from its JSON form. Missing numbers count as 0.
+
+    Raises:
+        KeyError, TypeError, ValueError: If ``data`` is not a record.
+    """
     examples = data.get("examples")
     norm = data.get("updateNorm")
     spent = data.get("clientSeconds")
@@ -188,10 +199,15 @@ def read_initial(path: Path) -> Record | None:
 
 
 def parse_all(text: str, name: str) -> list[Record]:
-    """Returns all rounds in the text of a ``history.jsonl``, in order. ``name``: the file's name, for errors.
+    """Returns all rounds in the text of a ``history.jsonl``, in order.
 
-    After a crash the last line may be incomplete, and is ignored. A round may also be there twice, and counts once.
-    Raises CliError if another line is not a record.
+    After a crash the last line may be incomplete, and is ignored. A round may also appear twice, and counts once.
+
+    Args:
+        name: The file's name, for error messages.
+
+    Raises:
+        CliError: If any other line is not a record.
     """
     lines = text.splitlines()
     found: dict[tuple[int, int], Record] = {}
@@ -207,7 +223,10 @@ def parse_all(text: str, name: str) -> list[Record]:
 
 
 def _merge_late_evaluations(by_attempt: dict[tuple[int, int], Record]) -> list[Record]:
-    """A job that ends early evaluates its last model in a further line of that round, with the attempt 0."""
+    """Returns the records in order, with each late evaluation merged into the record of its round.
+
+    A job that ends early evaluates its last model in a further line of that round, with the attempt 0.
+    """
     merged = dict(by_attempt)
     for (round, attempt), trained in reversed(by_attempt.items()):
         if attempt and trained.committed and (late := merged.pop((round, 0), None)):

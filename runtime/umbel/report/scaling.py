@@ -17,7 +17,11 @@ Scaling = Sequence[Sequence[str]]  # a row for each feature
 
 
 def scaling_of(job: FederatedJob | None, result: str | None) -> Scaling:
-    """``result``: that of the job's preparation, as JSON, if it has one."""
+    """Returns each feature's name, mean and deviation as text, or nothing if the job does not scale its features.
+
+    Args:
+        result: The result of the job's preparation as JSON, if there is one.
+    """
     if not (result and job and job.spec.data and job.spec.prepare and job.spec.prepare.scaling):
         return []
     found = json.loads(result)

@@ -37,9 +37,12 @@ def as_duration(seconds: float) -> str:
 
 
 def describe_times_left(to_deadline: float | None, to_end: float | None, *, may_end_early: bool) -> str:
-    """Returns what is known of the seconds until the round's deadline and the job's expected end; "" if nothing.
+    """Describes the time until the round's deadline and the job's expected end. Returns "" if both are unknown.
 
-    ``may_end_early``: a script or ``stopWhen`` may end the job before ``rounds.total``.
+    Args:
+        to_deadline: The seconds until the round's deadline.
+        to_end: The seconds until the job's expected end.
+        may_end_early: Whether a script or ``stopWhen`` may end the job before ``rounds.total``.
     """
     parts = []
     if to_deadline is not None:

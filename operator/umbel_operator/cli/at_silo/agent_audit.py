@@ -64,7 +64,13 @@ def audit_command(job: str, export: bool, expect: str, resume: bool, **where: An
 
 
 async def refuse_if_damaged(storage: SiloStorage) -> None:
-    """Raises DamagedRecord. Whoever approves jobs may lack permission to read the record; the agent checks it too."""
+    """Checks that the audit record is intact, if this user may read it.
+
+    A user who approves jobs may lack permission to read the record. The agent checks the record too.
+
+    Raises:
+        DamagedRecord: If the record is damaged.
+    """
     found = await read_if_allowed(storage.record)
     if found is not None:
         audit_record.require_intact(found, storage.record)

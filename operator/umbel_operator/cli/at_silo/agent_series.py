@@ -53,7 +53,11 @@ class SeriesOptions:
     vary: tuple[str, ...]
 
     def series_of(self, request: ApprovalRequest) -> JobSeries:
-        """Raises CliError."""
+        """Returns a new series whose first job is ``request``.
+
+        Raises:
+            CliError: If the series has no end, its last day has passed, or a --vary option does not fit the request.
+        """
         if self.jobs is None and self.until is None:
             raise CliError("--vary: is for a series, which needs an end; add --jobs or --until")
         if self.until is not None and self.until < today():
@@ -71,7 +75,11 @@ class SeriesOptions:
 
 
 def approve_series(name: str, digest: str | None, options: SeriesOptions, state: AgentState) -> None:
-    """Raises CliError."""
+    """Approves the named job as the first job of a series, and prints the series' limits.
+
+    Raises:
+        CliError: If the request is not found, was denied or cannot start a series, or if the options are invalid.
+    """
 
     async def work(stores: Sequence[ApprovalStore]) -> JobSeries:
         stored, request = chosen(name, [await StoredApprovals.read(store) for store in stores], state, digest)
@@ -171,7 +179,11 @@ def series_lines(request: ApprovalRequest, stored: StoredApprovals, state: Agent
 
 
 def _added(known: list[JobSeries], series: JobSeries) -> list[JobSeries]:
-    """A command that is repeated must not double the number of jobs."""
+    """Returns the known series with ``series`` appended.
+
+    Raises:
+        CliError: If a series with the same first job exists. A repeated command must not double the number of jobs.
+    """
     for other in known:
         if other.first.fingerprint == series.first.fingerprint:
             remedy = f"to change it, first run `umbel agent series --revoke {other.name}`"

@@ -50,8 +50,14 @@ START_HELP = "Start the agent as a service, and return when the hub has heard it
 
 @dataclass(frozen=True, slots=True)
 class AgentService:
-    """The service of the agent whose state is in ``folder``. ``options``: those of `umbel agent run`, with absolute
-    paths. ``hub``: the kubeconfig among them, if any. ``inherited``: variables from the installed service."""
+    """The systemd unit or cron script that keeps one agent running.
+
+    Attributes:
+        folder: The agent's state directory.
+        options: The options of `umbel agent run`, with absolute paths.
+        hub: The hub's kubeconfig, if ``options`` names one.
+        inherited: Environment variables taken from the installed service.
+    """
 
     silo: str
     folder: Path
@@ -98,8 +104,12 @@ class AgentService:
         return say
 
     def check(self) -> None:
-        """Raises CliError if the service could not be started, would be the agent's second, or would lose a setting
-        such as its --hub. Changes nothing."""
+        """Checks that the service can be installed, without changing anything.
+
+        Raises:
+            CliError: If the service could not be started, would be the agent's second service, or would lose a setting
+                such as its --hub.
+        """
         manager = self.manager
         installed = installed_service.service_files(self.silo, self.folder)
         for other in (file for file in installed if file != manager.file):
@@ -155,7 +165,7 @@ class AgentService:
 
 
 def command(run: click.Command) -> click.Command:
-    """``run``: the command whose options are taken."""
+    """Builds the command `umbel agent service`, which accepts all options of the command ``run``."""
     own = [
         click.Option(["--start"], is_flag=True, help=START_HELP),
         click.Option(["--cron"], is_flag=True, help=CRON_HELP),

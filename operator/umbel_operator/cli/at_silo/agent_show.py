@@ -85,7 +85,11 @@ def _status_of_known(name: str, known: KnownJob, site: SiteFile) -> tuple[str, s
 
 
 def _status(request: ApprovalRequest, site: SiteFile, answers: Answers | None) -> tuple[str, str]:
-    """Returns the status, and the rule that refuses the job, if any. ``answers``: None if the job does not exist."""
+    """Returns the job's status, and the rule that refuses the job, if any.
+
+    Args:
+        answers: The stored approvals and denials, or None if the job does not exist.
+    """
     if not request.image:  # the hub will choose one, so all other rules are checked
         site = allowing_any_image(site)
     decision = decide(client_of(request, site.silo), site, answers or {})

@@ -80,9 +80,13 @@ def silo_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 @dataclass(frozen=True, slots=True)
 class AgentState:
-    """The place that `silo_options` name, and the site file that was read for it. ``found``: the site file is
-    that of an agent that was found, and was not given with --site. ``as_pod``: the login to the cluster is the pod's
-    service account. ``hub_secret``: the Secret with the agent's access to the hub."""
+    """The location of an agent's state, as given by `silo_options`, and the site file that was read for it.
+
+    Attributes:
+        found: Whether the site file comes from an agent that was found automatically, rather than from --site.
+        as_pod: Whether to log in to the cluster with the pod's service account.
+        hub_secret: The Secret with the agent's access to the hub.
+    """
 
     site: SiteFile
     backend: BackendName
@@ -166,7 +170,11 @@ class AgentState:
 
 
 def _check_silo(folder: Path, silo: str) -> None:
-    """Raises CliError if the agent in ``folder`` has joined as another silo, as after a variable was left set."""
+    """Checks that the state directory ``folder`` belongs to ``silo``.
+
+    Raises:
+        CliError: If the agent in ``folder`` has joined as another silo, as when an environment variable was left set.
+    """
     try:
         kept = joining.read(FileStore(folder).path.read_text(), str(folder))
     except (OSError, ValueError, joining.JoinError):  # the commands also work without a readable membership

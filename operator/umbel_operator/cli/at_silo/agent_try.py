@@ -199,7 +199,11 @@ def _make_request(job: FederatedJob, site: SiteFile, dataset: str, *, train: boo
 
 
 def _check_place(state: AgentState, client: FederatedClient) -> None:
-    """Raises CliError for what can be known before the trial waits for its turn."""
+    """Runs the checks of this machine that are possible before the trial waits for its turn.
+
+    Raises:
+        CliError: If the state directory belongs to another user, or the backend cannot run the trial.
+    """
     site = state.site
     folder = state.folder.expanduser()
     if (site.process or site.slurm) and folder.exists() and folder.stat().st_uid != os.geteuid():
@@ -277,7 +281,11 @@ def describe_memory_limit(client: FederatedClient, site: SiteFile) -> str:
 
 
 def _check_sharing(client: FederatedClient, job: FederatedJob) -> None:
-    """Raises CliError if it is known before the training that no job could be compared with it."""
+    """Checks, before the training, that a job could be compared with the shared trial.
+
+    Raises:
+        CliError: If the job has no image or no evaluation, or if this silo is a test silo.
+    """
     if not client.image:
         raise CliError("--share: a trial fits only a job with its image; ask for the manifest with spec.app.image")
     if not job.spec.evaluation.every_rounds:

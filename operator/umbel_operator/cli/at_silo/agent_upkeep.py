@@ -92,8 +92,14 @@ def uninstall_command(
 def with_cluster(
     kubeconfig: Path | None, context: str | None, work: Callable[[kube.Kube], Awaitable[Result]], *, as_kubectl: bool
 ) -> Result:
-    """Runs ``work`` with a connection to the silo's own cluster. Raises CliError for its errors. ``as_kubectl``: the
-    default is kubectl's kubeconfig, and not the pod's service account."""
+    """Runs ``work`` with a connection to the silo's own cluster.
+
+    Args:
+        as_kubectl: Whether to default to kubectl's kubeconfig rather than to the pod's service account.
+
+    Raises:
+        CliError: For errors of the login, the API server or the backend, and for timeouts.
+    """
 
     async def run() -> Result:
         if kubeconfig or context or as_kubectl:

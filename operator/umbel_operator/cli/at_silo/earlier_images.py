@@ -14,7 +14,12 @@ from umbel_operator.cli.at_silo.stored_approvals import StoredApprovals
 
 
 def known_answers(recorded: Sequence[Entry] | None, stores: Iterable[StoredApprovals]) -> list[ImageAnswer]:
-    """``recorded``: the audit record, or None if this user may not read it. The agent's note then stands in for it."""
+    """Returns this silo's past and current answers to requests for images.
+
+    Args:
+        recorded: The audit record, or None if this user may not read it. The agent's list of approved images is then
+            used instead.
+    """
     answers = list(approved_images.recorded_answers(recorded or ()))
     for stored in stores:
         if recorded is None:

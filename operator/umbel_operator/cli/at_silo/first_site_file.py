@@ -93,7 +93,12 @@ def _quote(text: str) -> str:
 
 
 def require_same(path: Path, wanted: SiteFile) -> None:
-    """Raises CliError or SiteError if the existing file says something else."""
+    """Checks that the existing site file at ``path`` has the same settings as ``wanted``.
+
+    Raises:
+        CliError: If a setting differs.
+        SiteError: If the file cannot be loaded.
+    """
     fields = ", ".join(_find_differences(load(path).model_dump(by_alias=True), wanted.model_dump(by_alias=True)))
     if fields:
         remedy = "edit it and leave out --data, --images and --container, or remove it"

@@ -57,7 +57,11 @@ def _describe_setup(client: FederatedClient, job: FederatedJob, facts: TrialFact
 
 
 def share_trial(state: AgentState, client: FederatedClient, job: FederatedJob, facts: TrialFacts | None) -> None:
-    """Raises CliError if no job could be compared with this trial."""
+    """Stores a trial's metrics, so that a later job can be compared with them.
+
+    Raises:
+        CliError: If no job could be compared with this trial.
+    """
     if facts is None:
         raise CliError(
             "--share: nothing is shared, since the trial's Umbel is older than 0.7; repeat it with a newer one"
@@ -88,7 +92,11 @@ def share_trial(state: AgentState, client: FederatedClient, job: FederatedJob, f
 
 
 def unshare_trials(state: AgentState, job: str) -> None:
-    """Raises CliError if there are none."""
+    """Removes the shared trials of ``job``.
+
+    Raises:
+        CliError: If the job has no shared trials.
+    """
 
     def remove_own(trials: list[shared_trials.SharedTrial]) -> list[shared_trials.SharedTrial]:
         if all(trial.job != job for trial in trials):
@@ -159,7 +167,10 @@ def _list_differences(trial: TrainedAlone, approval: chain.Entry, own: OwnEvalua
 
 
 def _list_code_differences(trial: TrainedAlone, approval: chain.Entry) -> list[str]:
-    """A silo that runs its own copy of the code may have tried a manifest without an image."""
+    """Lists how the trial's code differs from the job's code.
+
+    A silo that runs its own copy of the code may have tried a manifest without an image.
+    """
     job = describe_code(trial.image and approval.get("image", trial.image), approval.get("client", trial.client))
     return list_differences(describe_code(trial.image, trial.client), job)
 

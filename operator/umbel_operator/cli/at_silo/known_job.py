@@ -20,8 +20,11 @@ from umbel_operator.cli.at_silo.stored_approvals import StoredApprovals, named, 
 class KnownJob:
     """A job that has asked to run in this silo.
 
-    ``stored``: the approvals that have its request. It is None for a job that needed no approval, that the policy
-    refuses, or that is gone. ``recorded``: the audit record, if this user may read it. ``answers``: to all images.
+    Attributes:
+        stored: The approvals that hold the job's request. None for a job that needed no approval, that the policy
+            refuses, or that is gone.
+        recorded: The audit record, if this user may read it.
+        answers: This silo's answers for all images, not only for this job's image.
     """
 
     request: ApprovalRequest

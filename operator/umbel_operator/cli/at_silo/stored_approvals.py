@@ -77,7 +77,11 @@ class StoredApprovals:
 
 
 def stored_requests(state: AgentState) -> list[tuple[ApprovalRequest, StoredApprovals]]:
-    """Raises CliError."""
+    """Returns every stored request, each with the approvals that hold it.
+
+    Raises:
+        CliError: If the approvals cannot be read.
+    """
 
     async def work(stores: Sequence[ApprovalStore]) -> list[StoredApprovals]:
         return [await StoredApprovals.read(store) for store in stores]
@@ -106,7 +110,11 @@ def named(name: str, requests: Iterable[ApprovalRequest]) -> ApprovalRequest | N
 
 
 def found_in(name: str, known: Sequence[StoredApprovals]) -> tuple[StoredApprovals, ApprovalRequest]:
-    """Raises CliError."""
+    """Returns the request that ``name`` refers to, and the approvals that hold it.
+
+    Raises:
+        CliError: If no request or more than one request has that name.
+    """
     pairs = [(stored, request) for stored in known for request in stored.requests.values()]
     meant = named(name, (request for _, request in pairs))
     if meant is None:

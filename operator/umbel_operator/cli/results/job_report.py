@@ -32,7 +32,11 @@ INITIAL = f"job/{INITIAL_FILE}"
 
 
 async def read_report(kube: Kube, volume: ModelVolume, live: Object | None, image: str, energy: Energy) -> Report:
-    """``live``: the FederatedJob; None if it was deleted. Then only the model's record has its settings."""
+    """Builds a job's report from the files on its model volume.
+
+    Args:
+        live: The FederatedJob, or None if it was deleted. Then only the model's record has the job's settings.
+    """
     outcome, reason = _outcome(volume, live)
     text = (await read_files(kube, volume, image, HISTORY)).decode(errors="replace")
     rounds = records.parse_all(_intact(text, volume), f"{volume.name}: {HISTORY}")
@@ -64,7 +68,10 @@ async def read_report(kube: Kube, volume: ModelVolume, live: Object | None, imag
 
 
 async def read_silos(kube: Kube, volume: ModelVolume, live: Object | None, image: str) -> list[SiloRow]:
-    """The job's status knows more than its server did, such as a pending approval. The server's rows outlive it."""
+    """Returns the silos' rows from the job's status, or from the model volume if the job was deleted.
+
+    The status is preferred because it knows more than the server did, such as a pending approval.
+    """
     if live is not None:
         return silo_rows.read_all(live.get("status"))
     return silo_rows.from_text(await read_files(kube, volume, image, f"job/{silo_rows.FILE}"))

@@ -49,7 +49,11 @@ def page(job: str, results: dict[str, bytes], silos: Sequence[SiloRow] = ()) -> 
 
 
 def save(results: dict[str, bytes], folder: Path) -> None:
-    """Raises CliError."""
+    """Writes the result files into ``folder``, and creates the folder if needed.
+
+    Raises:
+        CliError: If the folder cannot be written.
+    """
     try:
         folder.mkdir(exist_ok=True)
         for name, content in results.items():

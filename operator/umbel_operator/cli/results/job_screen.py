@@ -127,7 +127,11 @@ def _has_script(job: Object) -> bool:
 
 
 def lines(job: Object, *, now: float | None = None, all_silos: bool = False, age: str = "") -> Iterator[str]:
-    """``age``: from `describe_status_age`."""
+    """Yields the lines that `umbel status` prints for one job.
+
+    Args:
+        age: The warning about an outdated status from `describe_status_age`, if any.
+    """
     meta = job["metadata"]
     status = job.get("status") or {}
     rows = (status.get("silos") or {}).get("rows") or []

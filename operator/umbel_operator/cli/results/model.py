@@ -274,8 +274,16 @@ def logs(
 async def readable(
     kube: Kube, namespace: str, job: str, uid: str | None, pod_labels: Mapping[str, str] | None = None
 ) -> volumes.ModelVolume:
-    """Returns the job's volume. If the job has just ended, waits for its server to end, which would interrupt a copy.
-    ``pod_labels``: more labels of the pod that reads it. Raises CliError."""
+    """Returns the job's model volume once it is safe to copy from.
+
+    If the job has just ended, this waits for its server to exit, because the exit would interrupt a copy.
+
+    Args:
+        pod_labels: Extra labels for the pod that reads the volume.
+
+    Raises:
+        CliError: If the job's volume cannot be found.
+    """
     found = await volume_of(kube, namespace, job, uid)
     began = time.monotonic()
     has_told = False

@@ -93,13 +93,17 @@ FAULTS = {
 class ModelVolume:
     """The model volume of a job, with what its annotations say about the job.
 
-    ``finished``: when the job became Complete. ``round``: None if it has not, or if its server did not report the final
-    model. ``best``: round, digest and path of the model that evaluated best; {} if the job keeps none. ``pod``: as in
-    `VolumeClaim`. ``failure``: reason and last round, if the job has failed. ``total``: the job's spec.rounds.total; 0
-    if it is not known. ``reader``: see `with_one_pod`. ``size``: in bytes.
-
-    ``deleted``: when the job was deleted. Without it, as after a deletion under Umbel 0.8.0, ``submitter``,
-    ``fetched`` and ``untrained`` are unknown.
+    Attributes:
+        finished: When the job became Complete.
+        round: The final model's round. None if the job is not complete, or its server did not report the final model.
+        best: The round, digest and path of the model that evaluated best. Empty if the job keeps no best model.
+        pod: As in `VolumeClaim`.
+        failure: The reason and the last round, if the job has failed.
+        total: The job's spec.rounds.total, or 0 if unknown.
+        reader: See `with_one_pod`.
+        size: The volume's size in bytes.
+        deleted: When the job was deleted. If this is empty, as after a deletion under Umbel 0.8.0, then ``submitter``,
+            ``fetched`` and ``untrained`` are unknown.
     """
 
     name: str
@@ -134,7 +138,7 @@ class ModelVolume:
 
 
 async def find(kube: Kube, namespace: str | None, job: str | None = None) -> list[ModelVolume]:
-    """Returns the volumes, the newest last. ``namespace``: None for all."""
+    """Returns the model volumes in ``namespace``, or in all namespaces for None. A job's newest volume comes last."""
     selector = f"{names.COMPONENT}=model" + (f",{names.JOB}={job}" if job else "")
     found = [_volume(item) for item in await kube.list(PVC, namespace, selector=selector)]
     return sorted(found, key=lambda volume: (volume.namespace, volume.job, volume.created, volume.finished))

@@ -35,8 +35,12 @@ async def delete_job(kube: Kube, name: str, namespace: str, uid: str) -> None:
 
 
 async def create_as_dry_run(kube: Kube, job: Object) -> None:
-    """Raises ApiError if the hub would refuse the job for any reason but its name, which the API server checks last.
-    As with kubectl, a field that an older hub does not know is such a reason."""
+    """Checks that the hub would accept the job, without creating it.
+
+    Raises:
+        ApiError: If the hub would refuse the job for any reason but its name, which the API server checks last. As with
+            kubectl, a field that an older hub does not know is such a reason.
+    """
     path = FEDERATED_JOB.path(job["metadata"]["namespace"])
     try:
         await kube.request("POST", path, body=job, params={"dryRun": "All", "fieldValidation": "Strict"})

@@ -49,7 +49,11 @@ def of(ca: pki.Authority) -> bytes:
 
 
 def check(chain: bytes, now: float) -> None:
-    """Raises ValueError if TLS would refuse what the first certificate of the chain signs."""
+    """Checks that TLS would accept the certificates that the chain's first certificate signs.
+
+    Raises:
+        ValueError: If a certificate of the chain is not valid now, or may not be used as such a CA.
+    """
     for below, certificate in enumerate(x509.load_pem_x509_certificates(chain)):
         name = certificate.subject.rfc4514_string()
         start = certificate.not_valid_before_utc

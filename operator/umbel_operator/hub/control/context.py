@@ -21,8 +21,9 @@ from umbel_operator.metrics import HubMetrics
 class HubContext:
     """The connections, caches and settings that all jobs of an operator share.
 
-    ``reconciles``: a semaphore that limits how many reconciles use the API server at the same time. ``polled``: uids of
-    the jobs whose servers are polled.
+    Attributes:
+        reconciles: A semaphore that limits how many reconciles use the API server at the same time.
+        polled: The uids of the jobs whose servers are polled.
     """
 
     def __init__(

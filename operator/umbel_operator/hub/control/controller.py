@@ -37,10 +37,13 @@ from umbel_operator.kube.kubeconfig import AccessError
 
 
 class JobController:
-    """The controller of one FederatedJob. It reads the job's state, has a plan made, and has it carried out.
+    """The controller of one FederatedJob. It reads the job's state, requests a plan, and has the plan executed.
 
-    ``obj``: the newest version of the FederatedJob that a watch or a write has returned. ``edited`` is called when its
-    spec has changed.
+    Args:
+        edited: Called when the job's spec has changed.
+
+    Attributes:
+        obj: The newest version of the FederatedJob that a watch or a write has returned.
     """
 
     def __init__(self, obj: Object, context: HubContext, edited: Callable[[], None]) -> None:

@@ -13,7 +13,11 @@ from umbel_operator.kube import Kind, Kube, Object
 
 
 async def count_as_applied(kube: Kube, kind: Kind, name: str, namespace: str, manager: str) -> None:
-    """Raises ApiError 409 if the object changes meanwhile."""
+    """Rewrites an object's managed fields, so that the fields created by ``manager`` count as applied.
+
+    Raises:
+        ApiError: With status 409, if the object changes meanwhile.
+    """
     live = await kube.get(kind, name, namespace)
     meta = {} if live is None else live["metadata"]
     owners = with_one_apply(meta.get("managedFields") or [], manager)

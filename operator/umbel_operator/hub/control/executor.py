@@ -39,8 +39,11 @@ MESSAGE_CHARACTERS = 200  # the API server's message about one silo is cut to th
 class WriteRecord:
     """The record of what this process has written for one job.
 
-    ``applied``: digests of the objects. ``instructions``: what the job's server was told last. ``failures``: the failed
-    writes to FederatedClients. ``invalid``: what the API server rejected about an object that the server needs.
+    Attributes:
+        applied: The digests of the applied objects.
+        instructions: The instructions that were last sent to the job's server.
+        failures: The failed writes to FederatedClients.
+        invalid: Why the API server rejected an object that the job's server needs.
     """
 
     applied: dict[Key, AppliedDigest]
@@ -72,9 +75,17 @@ class PlanExecutor:
     async def execute(
         self, obj: Object, plan: JobPlan, writes: WriteRecord, address: str | None, wrote: Callable[[Object], None]
     ) -> Object:
-        """Returns the job as it is afterwards. ``address``: the address of the server's admin port. ``wrote``: called
-        with each object that was written, as the API server returned it. Raises ApiError or Unreachable; ``writes`` has
-        what was done until then."""
+        """Carries out the plan, and returns the job as it is afterwards.
+
+        Args:
+            writes: Is updated after each step, so that after an error it holds what was done until then.
+            address: The address of the server's admin port.
+            wrote: Called with each object that was written, as the API server returned it.
+
+        Raises:
+            ApiError: If a request to the API server fails.
+            Unreachable: If the job's server does not answer.
+        """
         meta = obj["metadata"]
         await self._apply([a for a in plan.actions if isinstance(a, Apply)], obj, writes, wrote)
         for action in plan.actions:
@@ -144,8 +155,14 @@ class PlanExecutor:
         wrote(live)
 
     async def _written(self, wanted: Object, uid: str | None) -> Object:
-        """Writes an object and returns it. ``uid``: the uid of the existing object, which may be changed; None if none
-        may exist. Raises ApiError 409 or 422, and changes nothing, if another object has the name."""
+        """Writes an object and returns it.
+
+        Args:
+            uid: The uid of the existing object, which may be changed. None if the object must not exist yet.
+
+        Raises:
+            ApiError: With status 409 or 422, if another object has the name. Nothing is changed then.
+        """
         meta = wanted["metadata"]
         if uid is None and wanted["kind"] not in APPLIED:
             return await self._kube.create(dict(wanted), manager=names.HUB_MANAGER)
@@ -190,7 +207,10 @@ class PlanExecutor:
         return await self._kube.apply_status(body, manager=names.HUB_MANAGER)
 
     async def _record_event(self, obj: Object, event: RecordEvent) -> None:
-        """The Event's name is a hash of its content and of the job's version, so a second try makes no second Event."""
+        """Creates a Kubernetes Event for the job.
+
+        The Event's name is a hash of its content and of the job's version, so a retry creates no second Event.
+        """
         meta = obj["metadata"]
         now = timestamp(time.time())
         version = (obj.get("metadata") or {}).get("resourceVersion", "")

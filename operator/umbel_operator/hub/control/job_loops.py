@@ -42,7 +42,12 @@ class JobLoops:
         self.turns.store(uid, None, time.time())
 
     def client_changed(self, uid: str, name: ClientName, version: int | None) -> None:
-        """``uid``: the uid of the client's job. ``version``: as in `JobLoop.client_changed`."""
+        """Passes a change of a FederatedClient on to the loop of its job.
+
+        Args:
+            uid: The uid of the client's job.
+            version: As in `JobLoop.client_changed`.
+        """
         loop = self.by_uid.get(uid)
         if loop is not None:
             loop.client_changed(name, version)

@@ -62,8 +62,11 @@ class JobLoop:
         self._woken.set()
 
     def client_changed(self, name: ClientName, version: int | None) -> None:
-        """Called when a watch reports one of the job's FederatedClients. ``version``: None if it was deleted, 0 if the
-        version is not known."""
+        """Handles a watch event for one of the job's FederatedClients.
+
+        Args:
+            version: The client's resource version. None if the client was deleted, and 0 if the version is unknown.
+        """
         staleness = self.controller.cache.staleness
         if version is None:
             staleness.client_deleted(name)

@@ -18,7 +18,11 @@ SWEEP_SECONDS = 300.0
 
 
 async def keep(kube: Kube, clients: ClientIndex, living: Callable[[], Collection[str]]) -> None:
-    """Runs forever. ``living``: uids of jobs that are known to exist; the API server is asked for the others."""
+    """Deletes orphaned FederatedClients at regular intervals, forever.
+
+    Args:
+        living: Returns the uids of the jobs that are known to exist. The API server is asked about all other jobs.
+    """
     await clients.ready()
     while True:
         try:

@@ -54,8 +54,13 @@ class ApiReader:
     async def read(
         self, job: Object, before: Observed, stale: Stale, known: Iterable[ClientName], applied: Container[Key]
     ) -> Observed:
-        """Returns ``before`` with its stale parts read again. ``known``: all FederatedClients of the job. ``applied``:
-        the objects that this process has applied; the others are returned whole, for a reconcile to compare."""
+        """Returns ``before`` with its stale parts read again.
+
+        Args:
+            known: All FederatedClients of the job.
+            applied: The objects that this process has applied. All other objects are returned whole, so that a
+                reconcile can compare them.
+        """
         wanted = sorted(known if stale.clients is None else stale.clients)
         route = await self._route_version(job) if stale.objects else before.route_version
         read = await asyncio.gather(

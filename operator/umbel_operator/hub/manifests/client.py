@@ -43,7 +43,12 @@ def federated_client(
     continues: Mapping[str, str] | None = None,
     annotations: Mapping[str, str] | None = None,
 ) -> Object:
-    """``inside``: the server's address for the entrance. ``annotations``: the job's."""
+    """Builds the FederatedClient for one silo of a job.
+
+    Args:
+        inside: The address at which the entrance reaches the job's server.
+        annotations: The FederatedJob's annotations.
+    """
     said = annotations or {}
     # The models do not validate here. The API server does, and its refusal is reported for this silo alone.
     server = ServerModel.model_construct(url=url, name=server_name(job.name, job.namespace)) if url else None

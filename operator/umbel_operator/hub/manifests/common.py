@@ -18,7 +18,11 @@ SERVER = "server"  # component label of the server's pod
 @dataclass(frozen=True, slots=True)
 class JobIdentity:
     """The job's name, namespace and uid, and the labels and the owner reference that follow from them.
-    ``uid``: see `names.job_uid`. ``object_uid``: that of the object, if it may be another one."""
+
+    Attributes:
+        uid: See `names.job_uid`.
+        object_uid: The metadata.uid of the FederatedJob, which differs from ``uid`` after a restore.
+    """
 
     name: str
     namespace: str

@@ -13,7 +13,11 @@ from umbel.wire.pki import server_name
 
 
 def second_transport(job: Mapping[str, Any]) -> str:
-    """Returns the transport that needs a name of its own; "" if there is none. ``job``: as the API server has it."""
+    """Returns the transport that needs a name of its own, or "" if there is none.
+
+    Args:
+        job: The FederatedJob as the API server stores it.
+    """
     server = job["spec"].get("server") or {}
     behind_gateway = (server.get("expose") or {}).get("type") == "Gateway"
     return "".join((server.get("transports") or ())[1:]) if behind_gateway else ""

@@ -23,7 +23,7 @@ MANIFEST = "job.json"  # key of the manifest in the server's ConfigMap
 
 
 def config_map(job: JobIdentity, manifest: str) -> Object:
-    """``manifest``: see `resolved_manifest`."""
+    """Builds the server's ConfigMap, which holds the text that `resolved_manifest` returns."""
     return {
         "apiVersion": "v1",
         "kind": "ConfigMap",
@@ -53,8 +53,13 @@ def service_account(job: JobIdentity) -> Object:
 
 
 def volume(job: JobIdentity, manifest: FederatedJob, model: Mapping[str, str]) -> Object:
-    """The model volume. It outlives the job, unless spec.model.retain is false; then the operator deletes it.
-    ``model``: annotations that describe the model on it."""
+    """Builds the claim for the model volume.
+
+    The volume outlives the job, unless spec.model.retain is false. In that case the operator deletes the volume.
+
+    Args:
+        model: Annotations that describe the model on the volume.
+    """
     checkpoint = manifest.spec.server.checkpoint
     spec: Object = {
         "accessModes": list(checkpoint.access_modes),
@@ -76,9 +81,11 @@ def service(
     *,
     ended: bool = False,
 ) -> Object:
-    """The Service that silos connect to. It exposes the port for members only.
+    """Builds the Service that silos connect to. It exposes only the port for members.
 
-    ``live``: the existing Service. A job that has ``ended`` releases its load balancer, because that costs money.
+    Args:
+        live: The existing Service.
+        ended: Whether the job has ended. The job then releases its load balancer, because a load balancer costs money.
     """
     expose = manifest.spec.server.expose
     usual = servers or ServerSettings()
@@ -160,7 +167,10 @@ def network_policy(job: JobIdentity, manifest: FederatedJob, settings: HubSettin
 
 
 def _egress(manifest: FederatedJob, settings: HubSettings) -> list[Object]:
-    """A NetworkPolicy cannot contain host names, so the object store may have any address."""
+    """Returns the egress rules of the server's NetworkPolicy.
+
+    A NetworkPolicy cannot contain host names, so the object store may have any address.
+    """
     model = manifest.spec.model
     uris = [
         uri for uri in (model.output.uri, model.initial.uri) if uri and "://" in uri and not uri.startswith("file:")
@@ -175,8 +185,13 @@ def _tcp(port: int) -> Object:
 
 
 def tls_routes(job: JobIdentity, manifest: FederatedJob, version: str) -> Iterator[Object]:
-    """Yields a route for each transport if the job is exposed by a Gateway. It leads TLS connections to the transport's
-    port by the server's name. ``version``: the API version of TLSRoute; "" if the cluster does not have that kind."""
+    """Yields a TLSRoute for each transport, if the job is exposed by a Gateway.
+
+    Each route sends TLS connections to its transport's port, based on the server name.
+
+    Args:
+        version: The API version of TLSRoute, or "" if the cluster does not have that kind.
+    """
     gateway = manifest.spec.server.expose.gateway_ref
     if manifest.spec.server.expose.type != "Gateway" or gateway is None or not version:
         return

@@ -34,10 +34,13 @@ WORTH_A_WAIT = (*ON_ITS_WAY, "DatabaseUnreachable")  # the agent tries a databas
 
 @dataclass(frozen=True, slots=True)
 class JobAdmission:
-    """The verdict on a job that has not ended and is not suspended.
+    """The admission decision for a job that has not ended and is not suspended.
 
-    ``condition``: the job's condition Admitted. ``turn``: None while it waits for approvals. ``certificates``: whether
-    its silos get theirs. ``until``: Unix time at which time alone may change the verdict.
+    Attributes:
+        condition: The job's condition Admitted.
+        turn: The job's position in the hub's queue, or None while the job waits for approvals.
+        certificates: Whether the job's silos get their certificates.
+        until: The Unix time at which the decision may change without any other event.
     """
 
     condition: Condition
@@ -57,7 +60,11 @@ class JobAdmission:
 def admission(
     obj: Object, job: FederatedJob, silos: list[SiloStatus], observed: Observed, stage: JobStage, now: float
 ) -> JobAdmission | None:
-    """Returns None for a job that is suspended, or whose clients have been told that it has ended."""
+    """Decides whether the job may start its clients.
+
+    Returns:
+        None for a job that is suspended, or whose clients have been told that it has ended.
+    """
     if stage.clients != "Running":
         return None
     clients = {client["spec"]["silo"]: client for client in observed.clients.values()}
@@ -189,7 +196,10 @@ def _request(obj: Object, job: FederatedJob, silos: list[SiloStatus], observed: 
 
 
 def _trains(obj: Object, observed: Observed) -> bool:
-    """A preparation counts as training. A server that runs and cannot be reached is taken to go on as it did."""
+    """Whether the job is training. A preparation counts as training.
+
+    A server that runs but cannot be reached is assumed to continue as before.
+    """
     if observed.server.status is not None or not server_pod.runs(observed.pod):
         return is_training(observed.server) or (observed.server.status or {}).get("reason") == PREPARING
     before = observed.queue.turns.get(names.job_uid(obj))
@@ -197,7 +207,10 @@ def _trains(obj: Object, observed: Observed) -> bool:
 
 
 def _was_admitted(obj: Object, observed: Observed) -> bool:
-    """A job that an earlier release has started has no condition Admitted, and goes on."""
+    """Whether the job's status shows that it was admitted.
+
+    A job that an earlier release has started has no condition Admitted, and keeps running.
+    """
     conditions = (obj.get("status") or {}).get("conditions")
     admitted = find(conditions, reasons.ADMITTED)
     if admitted:
@@ -206,7 +219,10 @@ def _was_admitted(obj: Object, observed: Observed) -> bool:
 
 
 def _needs(participant: Participant, site: SiloState) -> frozenset[str]:
-    """Only in Kubernetes does a client hold devices while it waits for others. Slurm has a queue of its own."""
+    """Returns the scarce resources that the participant's client occupies in its silo.
+
+    Only in Kubernetes does a client hold devices while it waits for others. Slurm has a queue of its own.
+    """
     amounts = {**participant.resources.requests, **participant.resources.limits} if site.has_pods else {}
     devices = {name for name, amount in amounts.items() if "/" in name and str(amount) != "0"}
     places = {CLIENT_SLOT} if site.max_clients is not None else set()
@@ -214,7 +230,10 @@ def _needs(participant: Participant, site: SiloState) -> frozenset[str]:
 
 
 def _lacks(reported: tuple[str, ...], needs: frozenset[str]) -> frozenset[str]:
-    """What the manifest does not name comes from the site's defaults, so every client there uses it."""
+    """Returns the resources that a silo reports as lacking, with `ANYTHING` for each that is not in ``needs``.
+
+    A resource that the manifest does not name comes from the site's defaults, so every client there uses it.
+    """
     return frozenset(name if name in needs else ANYTHING for name in reported)
 
 

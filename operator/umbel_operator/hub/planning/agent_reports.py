@@ -19,9 +19,13 @@ AGENT_TIME = "said"  # key of a trimmed Lease: the renewal time by the agent's o
 
 
 def received(lease: Object, before: Object | None, now: float) -> dict[str, Any]:
-    """Returns the trimmed Lease, with the time at which the hub saw it change, because an agent's clock may be minutes
-    off. ``before``: its previous trimmed version; None at first, when only the agent's clock tells how old the Lease
-    is."""
+    """Returns the trimmed Lease, with the time at which the hub saw it change.
+
+    The hub's time is used because an agent's clock may be minutes off.
+
+    Args:
+        before: The previous trimmed version. None for the first version, whose age only the agent's clock can tell.
+    """
     agent_time = (lease.get("spec") or {}).get("renewTime")
     annotations = lease["metadata"].get("annotations") or {}
     report = {names.AGENT_REPORT: annotations[names.AGENT_REPORT]} if names.AGENT_REPORT in annotations else {}

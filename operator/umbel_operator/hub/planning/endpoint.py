@@ -16,9 +16,14 @@ NO_ROUTES = "the kind TLSRoute, which this cluster does not have; install the Ga
 
 
 def endpoint(job: FederatedJob, observed: Observed, before: str = "") -> tuple[str | None, str]:
-    """Returns the URL or None, and what it waits for, if anything. A client checks the server's name, not its address.
-    ``before``: the URL that silos use now. Its host is kept as long as it is listed, because a change of the host
-    restarts every client."""
+    """Returns the server's URL or None, and what the URL is waiting for, if anything.
+
+    A client checks the server's name, not its address.
+
+    Args:
+        before: The URL that silos use now. Its host is kept as long as it is listed, because a change of the host
+            restarts every client.
+    """
     expose = job.spec.server.expose
     live = observed.objects.get(("Service", job.metadata.namespace, names.server(job.metadata.name)))
     if live is None:

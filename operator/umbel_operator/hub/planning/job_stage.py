@@ -43,9 +43,11 @@ class JobOutcome:
 class JobStage:
     """The stage of a job's life.
 
-    ``started``: Unix time since when the job is active; None while it is suspended or waits. ``clients``: what the
-    silos are told to do. ``again``: seconds after which time alone may change the stage. ``waits``: the condition
-    Admitted of a job that waits for an approval or for its turn.
+    Attributes:
+        started: The Unix time since which the job has been active. None while the job is suspended or waits.
+        clients: The state that the silos are told to put their clients in.
+        again: The seconds after which the stage may change without any other event.
+        waits: The condition Admitted of a job that waits for an approval or for its turn.
     """
 
     outcome: JobOutcome | None

@@ -13,8 +13,12 @@ KINDS = ("ExternalIP", "InternalIP")
 
 
 def addresses(nodes: Iterable[Object], endpoint: str, now: float) -> tuple[str, ...]:
-    """Returns the usable addresses, the preferred one first. ``endpoint``: the URL that silos use now. Its address is
-    kept while its node exists, because a change of the address restarts every client."""
+    """Returns the usable node addresses, with the preferred address first.
+
+    Args:
+        endpoint: The URL that silos use now. Its address is kept while its node exists, because a change of the address
+            restarts every client.
+    """
     nodes = list(nodes)
     ready = [node for node in nodes if _ready(node).get("status") == "True"]
     usable = [address for kind in KINDS for node in ready for address in _addresses_of(node, kind)]

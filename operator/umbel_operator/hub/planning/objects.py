@@ -36,8 +36,10 @@ def settled_objects(view: JobView, objects: list[Object]) -> tuple[Key, ...]:
 
 
 def writes(view: JobView, objects: list[Object]) -> Iterator[Action]:
-    """``objects``: those that are not as they should be. Objects of others are left alone, and a write that failed is
-    not repeated before its time."""
+    """Yields the actions that write ``objects``, which are the objects that are missing or outdated.
+
+    Objects that somebody else owns are left alone, and a failed write is not repeated before its retry time.
+    """
     yield from _adopt_uncollected(view)
     for wanted in objects:
         index = key(wanted)

@@ -18,7 +18,12 @@ def belongs(live: Mapping[str, Any], job_uid: str) -> bool:
 
 
 def occupant(live: Mapping[str, Any], obj: Mapping[str, Any]) -> Occupant:
-    """``live``: an object with a name of the job and without its label. ``obj``: the FederatedJob."""
+    """Determines who owns an object whose name the job needs.
+
+    Args:
+        live: An object that has one of the job's names, but lacks the job's label.
+        obj: The FederatedJob.
+    """
     meta = live["metadata"]
     job = obj["metadata"]
     uid = names.job_uid(obj)

@@ -23,10 +23,16 @@ NAMED = 20  # the most silos that one message names
 
 @dataclass(frozen=True, slots=True)
 class SiloStatus:
-    """A silo's part in the job. ``present``: it is to have a FederatedClient. ``member``: the server lets its client
-    take part. ``lacks``: the resources for which its client waits; None if its agent cannot tell. ``failure``: as
-    its agent reports it. ``has_model``: it has stored the final model. ``has_earlier_deadline``: it has not allowed
-    the job's longer activeDeadlineSeconds yet."""
+    """A silo's status in one job.
+
+    Attributes:
+        present: Whether the silo should have a FederatedClient.
+        member: Whether the server lets the silo's client take part.
+        lacks: The resources for which the client waits, or None if the agent cannot tell.
+        failure: The failure that the agent reports.
+        has_model: Whether the silo has stored the final model.
+        has_earlier_deadline: Whether the silo has yet to allow the job's longer activeDeadlineSeconds.
+    """
 
     participant: Participant
     present: bool
@@ -46,10 +52,13 @@ class SiloStatus:
 def selected(
     job: FederatedJob, silos: Mapping[str, SiloState], running: Object | None, clients: Iterable[Object]
 ) -> tuple[Participant, ...]:
-    """Returns the job's participants. A selector is resolved only once: the silos with which the server runs stay.
+    """Returns the job's participants.
 
-    ``running``: the spec with which it runs. If that is lost, the silos are those that have one of the ``clients``, the
-    job's FederatedClients.
+    A selector is resolved only once, so a job keeps the silos with which its server runs.
+
+    Args:
+        running: The spec with which the server runs.
+        clients: The job's FederatedClients. If ``running`` is lost, their silos are the participants.
     """
     selector = job.spec.silo_selector
     if selector is None:
@@ -79,8 +88,13 @@ def silo_statuses(
     write_failures: Mapping[str, str],
     refused: Collection[str],
 ) -> list[SiloStatus]:
-    """``clients``: the job's FederatedClients. ``write_failures``: why some cannot be written. Both are by the silo's
-    name. ``refused``: the silos whose certificate requests the hub does not sign."""
+    """Returns the status of each participant.
+
+    Args:
+        clients: The job's FederatedClients, by the silo's name.
+        write_failures: Why a FederatedClient cannot be written, by the silo's name.
+        refused: The silos whose certificate requests the hub does not sign.
+    """
     return [
         _silo_status(
             p, namespace, silos.get(p.name), clients.get(p.name), write_failures.get(p.name, ""), p.name in refused

@@ -16,8 +16,11 @@ REST_SECONDS = 3600.0  # the same for a job that is suspended or has ended, beca
 
 @dataclass(frozen=True, slots=True)
 class Apply:
-    """An action that writes ``obj``. ``uid``: the uid of the existing object, which belongs to the job; None if there
-    is none yet."""
+    """An action that writes ``obj``.
+
+    Attributes:
+        uid: The uid of the existing object, which belongs to the job. None if the object does not exist yet.
+    """
 
     obj: Object
     uid: str | None = None
@@ -25,7 +28,11 @@ class Apply:
 
 @dataclass(frozen=True, slots=True)
 class Delete:
-    """An action that deletes an object. ``force``: do not wait for the object's node, which does not answer."""
+    """An action that deletes an object.
+
+    Attributes:
+        force: Whether to skip waiting for the object's node, because the node does not answer.
+    """
 
     kind: str
     namespace: str
@@ -75,9 +82,11 @@ Action = Apply | Delete | Orphan | InstructServer | RecordEvent | SetStatus
 class JobPlan:
     """The result of reconciling one job: the actions to carry out, in order.
 
-    ``again``: seconds after which time alone may change something. ``settled``: objects that are as they should be.
-    ``lingers``: the job has ended, and its server still hands the final model to the silos. ``turn``: its position in
-    the hub's queue; None if it needs no silo now.
+    Attributes:
+        again: The seconds after which something may change without any other event.
+        settled: The objects that are already up to date.
+        lingers: Whether the job has ended while its server still sends the final model to the silos.
+        turn: The job's position in the hub's queue, or None if the job needs no silo now.
     """
 
     actions: tuple[Action, ...] = ()

@@ -77,7 +77,12 @@ GOING_SECONDS = 2.0  # how often objects are checked that the API server is abou
 
 
 def reconcile(obj: Object, observed: Observed, settings: HubSettings, now: float) -> JobPlan:
-    """Returns the plan for one job. ``obj``: the FederatedJob as the API server has it. ``now``: Unix time."""
+    """Returns the plan for one job.
+
+    Args:
+        obj: The FederatedJob as the API server stores it.
+        now: The Unix time.
+    """
     pod = server_pod.pod_state(observed.pod, observed.config_failures, observed.pod_refused)
     plan = _plan_job(obj, observed, pod, settings, now)
     outcome = recorded_outcome(obj.get("status") or {})

@@ -24,9 +24,12 @@ NODE_LOST_SECONDS = 300.0  # the pod is deleted by force once its node has been 
 class PodState:
     """The state of a job's server, as its pod shows it.
 
-    ``reason``, ``message``: why the server does not run. ``fault``: the server's own message, once it has failed to
-    start often enough. ``ended``: Unix time at which the server last ended with its job's outcome. ``completed``: its
-    last end was that of a complete job.
+    Attributes:
+        reason: Why the server does not run, as a reason of a condition.
+        message: The explanation of ``reason``.
+        fault: The server's own error message, once it has failed to start often enough.
+        ended: The Unix time at which the server last exited with its job's outcome.
+        completed: Whether the server's last exit was that of a complete job.
     """
 
     reason: str
@@ -40,8 +43,9 @@ class PodState:
 class ConfigFailures:
     """The count of the server's consecutive exits with status 2, a configuration error.
 
-    ``pod``, ``number``: the last end that was counted; the ends of a pod are numbered from 0, to notice if one was
-    missed.
+    Attributes:
+        pod: The pod of the last exit that was counted.
+        number: The number of that exit. A pod's exits are numbered from 0, so that a missed exit is noticed.
     """
 
     count: int = 0
@@ -78,7 +82,7 @@ def _ran_steadily(end: Object) -> bool:
 
 
 def _last_end(container: Object) -> int | None:
-    """Returns the number of the last end in this pod; None while it cannot be told."""
+    """Returns the number of the server's last exit in this pod, or None while that is unknown."""
     state = container.get("state") or {}
     restarts = int(container.get("restartCount") or 0)
     if "terminated" in state or (state.get("waiting") or {}).get("reason") == "CrashLoopBackOff":
@@ -87,8 +91,12 @@ def _last_end(container: Object) -> int | None:
 
 
 def pod_state(pod: Object | None, config_failures: int = 0, refused: str = "") -> PodState:
-    """``config_failures``: ends with status 2 in a row. ``refused``: why the API server refuses the pod, in its own
-    words."""
+    """Derives the server's state from its pod.
+
+    Args:
+        config_failures: The number of consecutive exits with status 2.
+        refused: The API server's message, if it refuses to create the pod.
+    """
     if pod is None and refused:
         return PodState("PodRefused", f"its pod is refused: {refused}")
     if pod is None:

@@ -18,7 +18,11 @@ TOLERATED_SECONDS = 20.0
 
 @dataclass(frozen=True, slots=True)
 class Silence:
-    """A server has started, and does not answer. ``seconds_left``: until the status reports that."""
+    """The state of a server that has started but does not answer.
+
+    Attributes:
+        seconds_left: The time until the job's status reports the silence.
+    """
 
     has_answered: bool
     seconds_left: float

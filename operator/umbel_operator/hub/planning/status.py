@@ -52,7 +52,11 @@ WARNINGS = (reasons.FAILED, SETTINGS_AT_RISK, reasons.SILOS_FAILING, reasons.SIL
 
 
 def build(view: JobView, pod: PodState, waiting: str) -> dict[str, Any]:
-    """Returns the whole status. ``waiting``: what the server's address waits for, "" if silos can reach it."""
+    """Returns the job's whole status.
+
+    Args:
+        waiting: What the server's address is waiting for, or "" if silos can reach the server.
+    """
     obj = view.obj
     job = view.job
     stage = view.stage
@@ -156,8 +160,10 @@ def _not_ready(view: JobView) -> dict[str, int]:
 
 
 def _outside_interference(view: JobView) -> Iterable[Condition]:
-    """Reports what others have done to the objects of a running job, and what the hub cannot mend. A job that had not
-    begun fails if its names are taken."""
+    """Reports what others have done to the objects of a running job, and what the hub cannot repair.
+
+    A job that had not begun fails if its names are taken.
+    """
     if view.stage.outcome is not None:
         return
     volume = names.model_volume(view.identity.name, view.identity.uid)
@@ -211,8 +217,14 @@ def announcements(before: Object, after: Object) -> list[RecordEvent]:
 
 
 def _has_new_trouble(condition: Mapping[str, Any], was: Mapping[str, Any]) -> bool:
-    """Whether a client has stopped, or a silo has another fault than before. The first cause may pass, as when an
-    evicted pod is then refused by a quota. ``condition``, ``was``: SilosReady now and before."""
+    """Whether a client has stopped, or a silo has a different fault than before.
+
+    One cause may replace another, as when an evicted pod is then refused by a quota.
+
+    Args:
+        condition: The current condition SilosReady.
+        was: The previous condition SilosReady.
+    """
     if not was:
         return False  # the silos have had no time to answer
     new = reasons_in(condition["message"]) - reasons_in(was.get("message", ""))
@@ -404,7 +416,10 @@ def _silos(
 
 
 def _privacy(view: JobView, reported: Mapping[str, Any]) -> dict[str, Any]:
-    """``reported``: the server's last values. A silo that has not said that it pins its peers trusts the hub."""
+    """Builds status.privacy from the values that the server last ``reported``.
+
+    A silo that has not reported that it pins its peers counts as trusting the hub.
+    """
     privacy = {name: reported[name] for name in PRIVACY if reported.get(name) not in (None, "")}
     if view.job.spec.privacy.secure_aggregation is not None:
         clients = [view.observed.clients.get(view.client(silo.participant.name)) or {} for silo in view.silos]
@@ -414,7 +429,10 @@ def _privacy(view: JobView, reported: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _round(job: FederatedJob, answer: Mapping[str, Any], before: Mapping[str, Any], *, ended: bool) -> dict[str, Any]:
-    """``number`` counts committed rounds, so that a round causes one change. After the job's end nothing changes."""
+    """Builds status.round, which no longer changes after the job's end.
+
+    ``number`` counts committed rounds, so that each round causes only one change.
+    """
     if ended and before:
         return dict(before)
     if job.spec.app.program is not None:

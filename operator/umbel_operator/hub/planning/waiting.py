@@ -25,7 +25,11 @@ CAUSES = {
 
 
 def causes(silos: Iterable[SiloStatus], busy: Collection[str] = ()) -> dict[str, int]:
-    """Returns the number of silos for each cause that occurs. ``busy``: those in which other jobs come first."""
+    """Returns the number of silos for each cause that occurs.
+
+    Args:
+        busy: The silos in which other jobs come first.
+    """
     return dict(sorted(Counter(_cause(silo, busy) for silo in silos if not silo.ready).items()))
 
 

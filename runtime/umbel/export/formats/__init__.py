@@ -35,7 +35,7 @@ from umbel.sdk.seeding import seed_globals
 
 
 def export_script_model(request: ExportRequest, weights: Weights) -> None:
-    """Is called in the script's process, when that has reached its loop."""
+    """Exports a script's model. It runs in the script's process, once the script has reached its loop."""
     if weights.model is None:
         _answer_with(request, partial(tensors.export_tree, request, weights))
     else:
@@ -43,7 +43,10 @@ def export_script_model(request: ExportRequest, weights: Weights) -> None:
 
 
 def export_client_model(request: ExportRequest, app: Client, context: Context) -> None:
-    """Raises whatever the user's code raises while it builds the model."""
+    """Builds the model of a job with a `Client`, and exports it.
+
+    Any exception that the user's code raises while it builds the model is passed on.
+    """
     if isinstance(app, ModelBuilder):
         seed_globals(request.seed, 0, "")
         model = app.build_model(context)
@@ -74,7 +77,10 @@ def _export_object(request: ExportRequest, model: Any, processor: Any) -> SavedM
 
 
 def _answer_with(request: ExportRequest, export: Callable[[], SavedModel]) -> None:
-    """No exception may pass into a script, which could catch it and go on."""
+    """Runs ``export``, and writes its result or its error as the answer.
+
+    No exception may pass into a script, which could catch it and continue.
+    """
     try:
         write_answer(request, export())
     except UmbelError as error:
@@ -84,6 +90,10 @@ def _answer_with(request: ExportRequest, export: Callable[[], SavedModel]) -> No
 
 
 def write_answer(request: ExportRequest, answer: SavedModel | str) -> None:
-    """``answer``: what was saved, or why nothing was."""
+    """Writes the export's result to the file ``request.answer``.
+
+    Args:
+        answer: What was saved, or why nothing was saved.
+    """
     content = " ".join(answer.split()) if isinstance(answer, str) else asdict(answer)
     Path(request.answer).write_text(json.dumps(content), "utf-8")

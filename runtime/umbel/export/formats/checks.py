@@ -20,14 +20,22 @@ UNCHECKED = (
 
 
 def check_settings(request: ExportRequest, model: object) -> None:
-    """Raises ExportError if the code has given the model another setting than in the training."""
+    """Checks that the model has the same settings as in the training.
+
+    Raises:
+        ExportError: If the code has given the model a different setting.
+    """
     difference = describe_difference(request.settings, read_settings(model))
     if difference:
         raise ExportError(f"{request.model}: {difference}; {OTHER_CODE}")
 
 
 def check_unloaded(request: ExportRequest, unloaded: Iterable[Unloaded], all_names: Iterable[str]) -> list[str]:
-    """Raises ExportError unless the tensors that the file lacks are the training's frozen ones. Returns warnings."""
+    """Checks that the tensors which the file lacks were frozen in the training, and returns warnings.
+
+    Raises:
+        ExportError: If the file lacks any other tensor, or if a frozen tensor is gone or has changed.
+    """
     # The file of an older job has the prefixes of torch's wrappers in its names.
     digests = {WRAPPERS.sub("", name): digest for name, digest in (request.frozen or {}).items()}
     removed = digests.keys() - {WRAPPERS.sub("", name) for name in all_names}
@@ -57,7 +65,11 @@ def refuse_merge(request: ExportRequest) -> None:
 
 
 def refuse_torch_options(request: ExportRequest) -> None:
-    """Raises ExportError if the request has an option that only a torch module supports."""
+    """Checks that the request has no option that only a torch module supports.
+
+    Raises:
+        ExportError: If it has such an option.
+    """
     refuse_merge(request)
     if request.state_dict:
         raise ExportError("--state-dict: the model is not a torch module; leave the option out")

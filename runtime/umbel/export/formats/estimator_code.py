@@ -71,7 +71,11 @@ class EstimatorCode:
         return sorted(self._imports, key=lambda line: (line.startswith("#"), line.startswith("from"), line))
 
     def _write_estimator(self, estimator: Any, path: str) -> str:
-        """Adds the statements that build it, and returns its variable. ``path``: the prefix of its arrays' names."""
+        """Adds the statements that build the estimator, and returns the name of its variable.
+
+        Args:
+            path: The prefix for the names of the estimator's arrays.
+        """
         if id(estimator) in self._variables:
             return self._variables[id(estimator)]
         is_root = not self.estimators
@@ -203,7 +207,11 @@ def _list_changed(estimator: Any, settings: Mapping[str, Any]) -> Iterator[tuple
 
 
 def _refuse_fitted_functions(value: Any) -> None:
-    """Raises NoSafeForm for a callable object that fitting has made, since no reader could define it."""
+    """Checks that a fitted value holds no callable object, since a reader of the code could not define it.
+
+    Raises:
+        NoSafeForm: If fitting has created such an object.
+    """
     if isinstance(value, list | tuple | dict):
         for inner in value.values() if isinstance(value, dict) else value:
             _refuse_fitted_functions(inner)

@@ -38,7 +38,11 @@ def save_in_own_format(request: ExportRequest, module: Any) -> SavedModel:
 
 
 def _check_loading(module: Any, call: LoadingCall, folder: Path) -> None:
-    """Raises LoadsOtherModel unless the call loads the folder with the module's weights and settings."""
+    """Checks that ``call`` loads the folder with the module's weights and settings.
+
+    Raises:
+        LoadsOtherModel: If the loaded model differs from the module.
+    """
     reloaded = call.load(folder)
     check_equal(module, reloaded)
     difference = describe_difference(read_settings(module), read_settings(reloaded))
@@ -76,7 +80,11 @@ def _complete_state_dict(module: Any, call: LoadingCall, folder: Path) -> bool:
 
 
 def _save(module: Any, folder: Path) -> None:
-    """Raises LoadsOtherModel."""
+    """Saves the module with its `save_pretrained`.
+
+    Raises:
+        LoadsOtherModel: If saving fails or writes a pickle.
+    """
     try:
         # The card of sentence-transformers would quote rows of the sample, and is replaced anyway.
         has_card = "create_model_card" in inspect.signature(module.save_pretrained).parameters

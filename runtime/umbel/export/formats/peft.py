@@ -45,12 +45,22 @@ NO_OPTIONS = ("architectures", "dtype", "label2id", "transformers_version", "use
 
 
 def has_adapter_format(module: torch.nn.Module) -> bool:
-    """An adapter inside a module of the user's own has none, and is saved as a part of that."""
+    """Whether the module can be saved in peft's adapter format.
+
+    An adapter inside a user-defined module cannot, and is saved as a part of that module.
+    """
     return isinstance(module, peft.PeftModel | PreTrainedModel) and hasattr(module, "peft_config")
 
 
 def save_adapter(request: ExportRequest, model: Any, processor: Any) -> SavedModel:
-    """``model``: a PeftModel, or a model of transformers after `add_adapter`. Raises ExportError."""
+    """Saves the model's active adapter, and verifies that the folder loads as the trained model.
+
+    Args:
+        model: A PeftModel, or a transformers model after `add_adapter`.
+
+    Raises:
+        ExportError: If the folder would not load as the trained model.
+    """
     folder = Path(request.folder)
     base = model.get_base_model() if isinstance(model, peft.PeftModel) else model
     try:
@@ -93,7 +103,10 @@ def _save_active_adapter(model: Any, folder: Path) -> str:
 
 
 def _add_whole_base(model: Any, folder: Path) -> SavedModel:
-    """A base that is no model of transformers has no name by which its weights could be found."""
+    """Adds all weights of the base model to the adapter's file.
+
+    A base that is not a transformers model has no name by which its weights could be found.
+    """
     tensors = without_replaced(unwrapped_state_dict(model))
     adapters = model.peft_config.keys()
     _add_tensors({name: tensor for name, tensor in tensors.items() if adapters.isdisjoint(name.split("."))}, folder)
@@ -114,8 +127,11 @@ def _add_tensors(tensors: Mapping[str, torch.Tensor], folder: Path) -> None:
 
 
 def _choose_call(model: Any, base: Any, adapter: str, location: str) -> LoadingCall:
-    """An adapter's folder has no place for the settings that the code has given its base, such as the labels of a new
-    head. So they become arguments."""
+    """Returns the call that loads the adapter with its base model.
+
+    An adapter's folder has no place for the settings that the code has given its base, such as the labels of a new
+    head. So these settings become arguments of the call.
+    """
     settings = model.peft_config[adapter]
     try:
         stored = type(base.config).from_pretrained(location, revision=settings.revision)
@@ -175,7 +191,10 @@ def _merge(module: Any) -> torch.nn.Module:
 
 
 def _untie_adapted_weights(module: torch.nn.Module) -> None:
-    """An adapter changes one layer, but merging it would also change each layer that is tied to that one."""
+    """Gives each adapted layer its own copy of the weights that it shares with other layers.
+
+    An adapter changes one layer, but merging it would also change every layer that is tied to that layer.
+    """
     uses = Counter(weight for layer in module.modules() for weight in layer.parameters(recurse=False))
     for layer in module.modules():
         if isinstance(layer, BaseTunerLayer):

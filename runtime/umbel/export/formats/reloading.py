@@ -34,7 +34,11 @@ class LoadingCall:
     options: dict[str, Any]
 
     def load(self, folder: Path) -> Any:
-        """Raises LoadsOtherModel."""
+        """Loads the model from ``folder``.
+
+        Raises:
+            LoadsOtherModel: If loading raises any exception.
+        """
         # A trainer has just set the script's seed again, with which a missing tensor would get its old values.
         torch.seed()
         try:
@@ -53,8 +57,14 @@ class LoadingCall:
 
 
 def find_differing(trained: Any, reloaded: Any, ignored: Collection[str] = ()) -> dict[str, torch.Tensor]:
-    """Returns the trained tensors that have other values after loading. Raises LoadsOtherModel if more than values
-    differ. ``ignored``: names of submodules that need not be equal."""
+    """Returns the trained tensors that have different values after loading.
+
+    Args:
+        ignored: The names of submodules that need not be equal.
+
+    Raises:
+        LoadsOtherModel: If the models differ in more than values.
+    """
     if not isinstance(reloaded, torch.nn.Module):
         raise LoadsOtherModel(f"it loads as a {type(reloaded).__name__}")
     layers = dict(reloaded.named_modules())
@@ -76,13 +86,17 @@ def find_differing(trained: Any, reloaded: Any, ignored: Collection[str] = ()) -
 
 
 def _has_same_values(one: torch.Tensor, other: torch.Tensor) -> bool:
-    """Hashing is several times as fast as `torch.equal`."""
+    """Whether two tensors have equal values. Comparing hashes is several times as fast as `torch.equal`."""
     dtype = torch.promote_types(one.dtype, other.dtype)
     return digest(as_sent(one.to(dtype))) == digest(as_sent(other.to(dtype)))
 
 
 def check_equal(trained: Any, reloaded: Any, ignored: Collection[str] = ()) -> None:
-    """Raises LoadsOtherModel."""
+    """Checks that the reloaded model equals the trained model, except in the ``ignored`` submodules.
+
+    Raises:
+        LoadsOtherModel: If the models differ.
+    """
     differing = find_differing(trained, reloaded, ignored)
     if differing:
         raise LoadsOtherModel(f"{min(differing)!r} gets other values")

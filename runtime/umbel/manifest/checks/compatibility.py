@@ -27,8 +27,13 @@ QUORUM_SILOS = f"(size(self.silos) - ({ONLY_EVALUATES} ? 0 : {TEST_SILOS}))"
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """A setting that a manifest may have. ``title``: its name in the manual. ``holds`` and ``cel``: the same test, in
-    Python and in CEL, where ``self`` is the spec."""
+    """A setting that a manifest may have.
+
+    Attributes:
+        title: The setting's name in the manual.
+        holds: Tests whether a spec has the setting.
+        cel: The same test in CEL, where ``self`` is the spec.
+    """
 
     title: str
     holds: Callable[[Spec], bool]
@@ -39,8 +44,11 @@ class Setting:
 class Conflict:
     """A combination of settings that is refused.
 
-    ``field``: the path below spec that is blamed. ``fault``: has ``%s`` for the strategy's name. ``simulated``: False
-    if a simulation, which has no real members, can do it all the same.
+    Attributes:
+        field: The path below spec that the error names.
+        fault: The error text, with ``%s`` for the strategy's name.
+        simulated: Whether a simulation is refused too. False if a simulation, which has no real members, supports the
+            combination.
     """
 
     strategies: tuple[str, ...]
@@ -62,7 +70,7 @@ def equals(path: str, value: str) -> Setting:
 
 
 def _drops_values(spec: Spec) -> bool:
-    """False for a TrimmedMean whose rounds are too small to trim anything: that is a plain mean."""
+    """Whether the strategy drops values. A TrimmedMean whose rounds are too small to trim anything is a plain mean."""
     trim = strategies.complete(spec.strategy.name, spec.strategy.parameters).get("trim", 1.0)
     return trim * (spec.rounds.updates or len(spec.silos) or MAX_SILOS) >= 1
 

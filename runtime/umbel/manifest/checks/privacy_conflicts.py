@@ -24,7 +24,9 @@ MOST_MASKED = 128  # silos; each has a key and a mask for every other one
 class Exclusion:
     """A setting that is incompatible with secure aggregation, differential privacy or the spool.
 
-    ``field``: the path below spec that is blamed. ``why``: continues a sentence that names the protection.
+    Attributes:
+        field: The path below spec that the error names.
+        why: The reason, worded to continue a sentence that names the protection.
     """
 
     protection: Setting

@@ -27,7 +27,9 @@ FEW_UPDATES = 100  # with fewer in a round, noise for members drowns the model u
 class Risk:
     """A warning about a setting that is valid but risky.
 
-    ``field``: the path of the setting. ``message``: what may happen, and what would be safer.
+    Attributes:
+        field: The path of the setting.
+        message: What may happen, and what would be safer.
     """
 
     field: str

@@ -62,8 +62,14 @@ Config = Annotated[Mapping[ShortKey, Value], Field(max_length=MAX_ENTRIES)]
 
 @dataclass
 class Settings:
-    """The user's settings of a job. ``common``: spec.app.config, with spec.data. ``own``: the `config` of silos, by
-    their names. A silo is told what `of` returns for it, and nothing of the others."""
+    """The user's settings of a job.
+
+    A silo receives only what `of` returns for it, and never the settings of other silos.
+
+    Attributes:
+        common: spec.app.config, with spec.data.
+        own: The `config` of each silo, by the silo's name.
+    """
 
     common: Mapping[str, Any]
     own: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)

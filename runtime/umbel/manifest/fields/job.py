@@ -234,11 +234,13 @@ class Spec(Part):
 
 @dataclass(frozen=True, slots=True)
 class Defaults:
-    """The origin of a job's defaults, some of which changed in 0.5. Jobs are equal whatever it is.
+    """The origin of a job's defaults, some of which changed in 0.5. It is ignored when jobs are compared.
 
-    ``earlier``: the job began before 0.5, and keeps the defaults of then. ``new_partial_default``: its
-    rounds.partialUpdates is a default that a release before 0.5 would have filled in differently.
-    ``given_parameters``: the strategy's parameters that the author has set; None until defaults are filled in.
+    Attributes:
+        earlier: Whether the job began before 0.5, and keeps the defaults of that time.
+        new_partial_default: Whether the job's rounds.partialUpdates is a default that a release before 0.5 would have
+            filled in differently.
+        given_parameters: The strategy's parameters that the author has set. None until the defaults are filled in.
     """
 
     earlier: bool = field(default=False, compare=False)

@@ -18,7 +18,11 @@ SUFFIXES = {
 
 
 def parse(text: str | int) -> Fraction:
-    """Raises ValueError for text that Kubernetes would refuse, too."""
+    """Returns the exact value of a Kubernetes quantity.
+
+    Raises:
+        ValueError: For text that Kubernetes would also refuse.
+    """
     match = re.match(QUANTITY, str(text))
     if match is None:
         raise ValueError(f"{text!r} is not a quantity")
