@@ -67,8 +67,8 @@ def _script(reference: str) -> str:
 def _server(url: str) -> str:
     """Accepts only a host and a port. Kubernetes would replace $(NAME) in a pod's arguments by one of the silo's
     variables."""
-    found = re.fullmatch(SERVER, url)
-    if found is None or (found[3] is not None and not 0 < int(found[3][1:]) < 65536):
+    match = re.fullmatch(SERVER, url)
+    if match is None or (match[3] is not None and not 0 < int(match[3][1:]) < 65536):
         raise _error(f"{shown(url)} is not a server's address", "it is like grpcs://host:port or https://host:port")
     return url
 
@@ -344,23 +344,23 @@ def is_name(name: str) -> bool:
 def status_of(obj: Mapping[str, Any]) -> dict[str, Any]:
     """Returns the status that the agent has reported. A field of the wrong type is dropped and not refused, so that a
     damaged status cannot keep the agent from writing a new one."""
-    found = obj.get("status")
-    if not isinstance(found, Mapping):
+    reported = obj.get("status")
+    if not isinstance(reported, Mapping):
         return {}
     status: dict[str, Any] = {}
-    conditions = found.get("conditions")
-    final = found.get("finalModel")
+    conditions = reported.get("conditions")
+    final = reported.get("finalModel")
     if isinstance(conditions, list):
         status["conditions"] = [entry for entry in conditions if _is_condition(entry)]
     if isinstance(final, Mapping) and _is_whole(final.get("round")):
         status["finalModel"] = {"round": final["round"]}
-    failure = Failure.read(found.get("failure"))
+    failure = Failure.read(reported.get("failure"))
     if failure:
         status["failure"] = failure.as_json()
-    if isinstance(found.get("certificateRequest"), str):
-        status["certificateRequest"] = found["certificateRequest"]
-    if _is_whole(found.get("observedGeneration")):
-        status["observedGeneration"] = found["observedGeneration"]
+    if isinstance(reported.get("certificateRequest"), str):
+        status["certificateRequest"] = reported["certificateRequest"]
+    if _is_whole(reported.get("observedGeneration")):
+        status["observedGeneration"] = reported["observedGeneration"]
     return status
 
 

@@ -60,13 +60,13 @@ def same(wanted: Mapping[str, Any], live: Mapping[str, Any] | None, applied: App
     """
     if live is None:
         return False
-    said = (live["metadata"].get("annotations") or {}).get(DIGEST)
-    if said != digest(wanted):
+    annotated_digest = (live["metadata"].get("annotations") or {}).get(DIGEST)
+    if annotated_digest != digest(wanted):
         return False
-    if applied is None or applied.wanted != said:
+    if applied is None or applied.wanted != annotated_digest:
         content = live.get(WHOLE, live)
-        said_of = [key for key in CONTENT if key in wanted and live.get("kind") not in FILLED_LATER]
-        return all(includes(content.get(key), wanted[key]) for key in said_of)
+        compared_keys = [key for key in CONTENT if key in wanted and live.get("kind") not in FILLED_LATER]
+        return all(includes(content.get(key), wanted[key]) for key in compared_keys)
     return applied.stored == stored(live)
 
 
@@ -75,8 +75,8 @@ def unless_made_earlier(
 ) -> dict[str, Any]:
     """Returns ``earlier`` if ``live`` was made from it by an earlier release, else ``wanted``. So an upgrade of the
     operator does not replace a running pod. None of the three needs to be stamped."""
-    said = (((live or {}).get("metadata") or {}).get("annotations") or {}).get(DIGEST)
-    return earlier if said == digest(earlier) else wanted
+    annotated_digest = (((live or {}).get("metadata") or {}).get("annotations") or {}).get(DIGEST)
+    return earlier if annotated_digest == digest(earlier) else wanted
 
 
 def includes(live: Any, wanted: Any) -> bool:

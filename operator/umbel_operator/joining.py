@@ -89,21 +89,21 @@ def read_bundle(path: Path) -> Bundle:
         BundleError: If the file cannot be read, or is not a valid bundle.
     """
     try:
-        found = document.parse(str(path), read_text(path), yaml.SafeLoader)
+        content = document.parse(str(path), read_text(path), yaml.SafeLoader)
     except OSError as error:
         raise BundleError(f"{path}: cannot be read ({error.strerror}); name the file of `umbel silo invite`") from None
     except ValueError:
         raise BundleError(f"{path}: is not YAML; name the file of `umbel silo invite`") from None
-    if not isinstance(found, dict) or found.get("kind") != BUNDLE_KIND:
+    if not isinstance(content, dict) or content.get("kind") != BUNDLE_KIND:
         raise BundleError(f"{path}: kind: is not {BUNDLE_KIND}; name the file of `umbel silo invite`")
     fields = ("silo", "url", "trustDomain", "authorities", "token", "expires")
     for name in fields:
-        if not isinstance(found.get(name), str) or not found[name]:
+        if not isinstance(content.get(name), str) or not content[name]:
             raise BundleError(f"{path}: {name}: is missing; have the hub's administrator invite the silo again")
-    unknown = sorted(map(str, found.keys() - {*fields, "kind"}))
+    unknown = sorted(map(str, content.keys() - {*fields, "kind"}))
     if unknown:
         raise BundleError(f"{path}: {unknown[0]}: is not a field of a bundle; leave it out")
-    silo, url, domain, authorities, token, expires = (found[name] for name in fields)
+    silo, url, domain, authorities, token, expires = (content[name] for name in fields)
     fault = silo_fault(silo)
     if fault is not None:
         raise BundleError(f"{path}: silo: {fault}")
@@ -113,15 +113,17 @@ def read_bundle(path: Path) -> Bundle:
         x509.load_pem_x509_certificates(authorities.encode())
     except (ValueError, x509.InvalidVersion):
         raise BundleError(f"{path}: authorities: are not certificates; take the file as it was printed") from None
-    return Bundle(silo, url.rstrip("/"), domain, authorities, token, expires)
+    return Bundle(
+        silo=silo, url=url.rstrip("/"), trust_domain=domain, authorities=authorities, token=token, expires=expires
+    )
 
 
 def is_entrance(url: str) -> bool:
     """Whether this is the URL of an entrance. Its host is a DNS name or an IP address."""
-    found = ENTRANCE.fullmatch(url)
-    if found is None or (found["ip"] and parse_ip(found["ip"].strip("[]")) is None):
+    match = ENTRANCE.fullmatch(url)
+    if match is None or (match["ip"] and parse_ip(match["ip"].strip("[]")) is None):
         return False
-    return 0 < int(found["port"] or 443) < 65536
+    return 0 < int(match["port"] or 443) < 65536
 
 
 def parse_ip(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
@@ -166,10 +168,13 @@ def request(key: ec.EllipticCurvePrivateKey, trust_domain: str, silo: str) -> st
 def names_of(certificate: x509.Certificate | x509.CertificateSigningRequest) -> list[str]:
     """Returns all alternative names. A name that is not a URI is returned as a text that equals no name of Umbel's."""
     try:
-        found = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        alternative_names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound:
         return []
-    return [str(n.value) if isinstance(n, x509.UniformResourceIdentifier) else f"another name: {n!r}" for n in found]
+    return [
+        str(n.value) if isinstance(n, x509.UniformResourceIdentifier) else f"another name: {n!r}"
+        for n in alternative_names
+    ]
 
 
 def public_part(key: Any) -> str:

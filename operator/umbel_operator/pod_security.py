@@ -36,10 +36,10 @@ def pod(*, fixed_user: bool = True) -> dict[str, Any]:
         fixed_user: False if the cluster chooses the user and groups for each namespace and refuses others, as OpenShift
             does. In both cases the pod's group owns its volumes.
     """
-    own = {"runAsUser": USER, "runAsGroup": USER, "fsGroup": USER} if fixed_user else {}
+    user_and_groups = {"runAsUser": USER, "runAsGroup": USER, "fsGroup": USER} if fixed_user else {}
     return {
         "runAsNonRoot": True,
-        **own,
+        **user_and_groups,
         "fsGroupChangePolicy": "OnRootMismatch",
         "seccompProfile": {"type": "RuntimeDefault"},
     }

@@ -161,8 +161,10 @@ async def release(kube: Kube, claim: str, namespace: str) -> list[str]:
         meta = pod["metadata"]
         if not mounts(pod, claim):
             continue
-        own = meta["name"].startswith(POD_PREFIX) and (meta.get("labels") or {}).get(names.MANAGED_BY) == "umbel"
-        if own and pod["spec"]["containers"][0]["name"] == READER and not await _in_use(kube, pod):
+        is_reading_pod = (
+            meta["name"].startswith(POD_PREFIX) and (meta.get("labels") or {}).get(names.MANAGED_BY) == "umbel"
+        )
+        if is_reading_pod and pod["spec"]["containers"][0]["name"] == READER and not await _in_use(kube, pod):
             await kube.delete(POD, meta["name"], namespace, grace_seconds=0)
         else:
             holders.append(meta["name"])
@@ -237,7 +239,7 @@ def _term_as_interrupt() -> Iterator[None]:
 
 async def _running(kube: Kube, namespace: str, name: str) -> None:
     reason = "Pending"
-    told = False
+    has_notified = False
     try:
         async with asyncio.timeout(START_SECONDS):
             while True:
@@ -247,9 +249,9 @@ async def _running(kube: Kube, namespace: str, name: str) -> None:
                 if "running" in state:
                     return
                 reason = (state.get("waiting") or {}).get("reason") or status.get("phase") or reason
-                if reason in PULL_ERRORS and not told:
+                if reason in PULL_ERRORS and not has_notified:
                     click.echo(f"pod {name} cannot pull its image; waiting up to {START_SECONDS:.0f} s", err=True)
-                    told = True
+                    has_notified = True
                 await asyncio.sleep(POLL_SECONDS)
     except TimeoutError:
         remedy = "check that the volume is bound and available, and that a node has room"

@@ -25,17 +25,17 @@ async def follow_job(retrier: OutageRetrier, job: Object, show: Callable[[Object
     deleted before that."""
     kube = retrier.kube
     meta = job["metadata"]
-    looks = itertools.count()
+    poll_numbers = itertools.count()
     was_outdated = False
     while job_state(job) not in (reasons.COMPLETE, reasons.FAILED):
         show(job)
-        look = next(looks)
-        await asyncio.sleep(min(FAST_POLL_SECONDS, POLL_SECONDS) if look < FAST_POLLS else POLL_SECONDS)
+        poll_number = next(poll_numbers)
+        await asyncio.sleep(min(FAST_POLL_SECONDS, POLL_SECONDS) if poll_number < FAST_POLLS else POLL_SECONDS)
         latest = await retrier.call(lambda: kube.get(FEDERATED_JOB, meta["name"], meta["namespace"]))
         if latest is None or latest["metadata"]["uid"] != meta["uid"]:
             raise CliError(f"{meta['name']}: was deleted before its end was seen; `umbel model list` shows the rest")
         job = latest
-        if look % POLLS_PER_LEASE == 0:
+        if poll_number % POLLS_PER_LEASE == 0:
             age = await describe_status_age(kube, job)
             if age and not was_outdated:
                 retrier.notify(age)

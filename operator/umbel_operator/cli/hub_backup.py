@@ -30,8 +30,10 @@ def backup_command(file: Path, namespace: str, kubeconfig: Path | None, context:
             opened.write(taken.model_dump_json().encode())
     except OSError as error:
         raise CliError(f"{file}: cannot be written ({error.strerror})") from None
-    said = f"{len(taken.silos)} silos and {len(taken.jobs)} jobs, without the content of {len(taken.volumes)} volumes"
-    click.echo(f"{file}: the CA, {said}", err=output.is_special(file))
+    summary = (
+        f"{len(taken.silos)} silos and {len(taken.jobs)} jobs, without the content of {len(taken.volumes)} volumes"
+    )
+    click.echo(f"{file}: the CA, {summary}", err=output.is_special(file))
 
 
 @click.command("restore")

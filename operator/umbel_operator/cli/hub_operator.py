@@ -139,7 +139,14 @@ def _joining(join: str, url: str, api_url: str, api_ca: str, inner: str) -> Join
     authorities = read_ca_bundle("--api-ca", api_ca) if api_ca else None
     for_entrance = host_and_port("--entrance-join", inner) if inner else None
     url = url.rstrip("/") or f"https://{join}"
-    return JoinSettings(host, port, url, api_url.rstrip("/"), authorities, for_entrance)
+    return JoinSettings(
+        host=host,
+        port=port,
+        url=url,
+        api_url=api_url.rstrip("/"),
+        api_authorities=authorities,
+        for_entrance=for_entrance,
+    )
 
 
 @hub.command("uninstall")
@@ -175,7 +182,9 @@ def uninstall_command(
     labels = HubSettings().operator_labels
 
     async def work(kube: Kube) -> None:
-        steps = Uninstall(kube, namespace, deployment, labels, timeout, click.echo)
+        steps = Uninstall(
+            kube, namespace=namespace, deployment=deployment, operator_labels=labels, seconds=timeout, say=click.echo
+        )
         try:
             await (steps.keeping() if keep else steps.removing())
         except TimeoutError as error:
@@ -240,4 +249,4 @@ async def _run(kube: Kube, settings: HubSettings, joining: JoinSettings | None, 
     stop = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, stop.set)
-    await serve(kube, settings, joining, host, port, version("umbel-operator"), stop)
+    await serve(kube, settings, joining, host=host, port=port, version=version("umbel-operator"), stop=stop)

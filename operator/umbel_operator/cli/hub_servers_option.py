@@ -49,20 +49,20 @@ def read(text: str) -> ServerSettings:
         CliError: If the value is invalid. The message lists every fault.
     """
     try:
-        said: Any = json.loads(text) if text else {}
-        found = ServersSection.model_validate(said)
+        values: Any = json.loads(text) if text else {}
+        section = ServersSection.model_validate(values)
     except ValidationError as error:
         faults = "; ".join(str(fault) for fault in faults_of(error, ServersSection))
         raise CliError(f"--servers: {faults}") from None
     except ValueError as error:
         raise CliError(f'--servers: is not JSON ({error}); write it like {{"fixedUser": false}}') from None
-    balancer = found.load_balancer
+    balancer = section.load_balancer
     return ServerSettings(
-        fixed_user=found.fixed_user,
-        pod_labels=dict(found.pod_labels),
-        pod_annotations=dict(found.pod_annotations),
+        fixed_user=section.fixed_user,
+        pod_labels=dict(section.pod_labels),
+        pod_annotations=dict(section.pod_annotations),
         balancer_annotations=dict(balancer.annotations),
         balancer_class=balancer.class_,
         traffic_policy=balancer.external_traffic_policy,
-        placement={name: said[name] for name in PLACEMENT if said.get(name)},
+        placement={name: values[name] for name in PLACEMENT if values.get(name)},
     )

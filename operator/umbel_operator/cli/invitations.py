@@ -51,8 +51,8 @@ async def invite(kube: Kube, silo: str, namespace: str, url: str, now: float) ->
         CliError: If the hub cannot invite the silo at this address.
         ApiError: If a request fails.
     """
-    told = await _published(kube, namespace)
-    entrance = told[address.URL]
+    published = await _published(kube, namespace)
+    entrance = published[address.URL]
     if url.startswith("https://") and joining.is_entrance(entrance) and _place(url) == _place(entrance):
         raise CliError(f"--hub-url {url}: that is the hub's entrance; leave the option out, or write {entrance}")
     token = secrets.token_urlsafe(TOKEN_BYTES)
@@ -67,9 +67,9 @@ async def invite(kube: Kube, silo: str, namespace: str, url: str, now: float) ->
     await silo_access.make_account(kube, silo, manager=MANAGER, renews_itself=False)
     return Bundle(
         silo=silo,
-        url=url.rstrip("/") or told[address.URL],
-        trust_domain=told[address.TRUST_DOMAIN],
-        authorities=told[address.AUTHORITIES],
+        url=url.rstrip("/") or published[address.URL],
+        trust_domain=published[address.TRUST_DOMAIN],
+        authorities=published[address.AUTHORITIES],
         token=token,
         expires=timestamp(expires),
     )

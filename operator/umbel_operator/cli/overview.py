@@ -61,13 +61,13 @@ async def read_state(kube: Kube, namespace: str) -> HubState:
     silos = await kube.list(SILO)
     if secret is None and any(map(rotation.may_trust_a_ca, silos)):
         fault = rotation.missing_message(namespace)
-    told = await kube.get(CONFIG_MAP, address.NAME, namespace)
+    address_config = await kube.get(CONFIG_MAP, address.NAME, namespace)
     return HubState(
         now=kube.now(),
         heartbeat=seconds(renewed) if renewed else None,
         keys=keys,
         fault=fault,
-        join_url=(told or {}).get("data", {}).get(address.URL, ""),
+        join_url=(address_config or {}).get("data", {}).get(address.URL, ""),
         silos=silos,
         jobs=await kube.list(FEDERATED_JOB),
     )
@@ -130,15 +130,15 @@ def job_state(job: Object) -> str:
 
 def _troubles(conditions: Any) -> Iterator[Any]:
     for type_, bad in (("Failed", "True"), ("Reconciled", "False"), ("SpecAccepted", "False")):
-        found = find(conditions, type_)
-        if found.get("status") == bad:
-            yield found
+        condition = find(conditions, type_)
+        if condition.get("status") == bad:
+            yield condition
     if find(conditions, "Progressing").get("reason") in WAITING:
         yield find(conditions, "Progressing")
     for type_ in ("ServerReady", "SilosReady"):
-        found = find(conditions, type_)
-        if found.get("status") == "False" and found["reason"] not in ORDINARY:
-            yield found
+        condition = find(conditions, type_)
+        if condition.get("status") == "False" and condition["reason"] not in ORDINARY:
+            yield condition
 
 
 def _operator(heartbeat: float | None, now: float) -> str:

@@ -77,10 +77,10 @@ def create(
     else:
         issuer, domain = with_hub(kubeconfig, context, lambda kube: _ca(kube, namespace))
     try:
-        made = issuer.issue(output, pki.pool_id(domain, name), hours=24 * days)
+        issued = issuer.issue(output, pki.pool_id(domain, name), hours=24 * days)
     except (OSError, ValueError) as error:
         raise CliError(f"-o {output}: {error}") from None
-    click.echo(f"{output}: the key of pool {name}, until {timestamp(pki.expires_at(made.certificate))}")
+    click.echo(f"{output}: the key of pool {name}, until {timestamp(pki.expires_at(issued.certificate))}")
 
 
 def _own_ca(folder: Path) -> pki.Authority:
@@ -93,5 +93,5 @@ def _own_ca(folder: Path) -> pki.Authority:
 async def _ca(kube: Kube, namespace: str) -> tuple[pki.Authority, str]:
     """Returns the hub's CA and its trust domain."""
     keys = (await ca_keys(kube, namespace))[1]
-    told = (await kube.get(CONFIG_MAP, address.NAME, namespace) or {}).get("data") or {}
-    return keys.ca(), told.get(address.TRUST_DOMAIN, pki.TRUST_DOMAIN)
+    published = (await kube.get(CONFIG_MAP, address.NAME, namespace) or {}).get("data") or {}
+    return keys.ca(), published.get(address.TRUST_DOMAIN, pki.TRUST_DOMAIN)

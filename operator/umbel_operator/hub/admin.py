@@ -85,7 +85,7 @@ class Admin:
     async def send(self, address: str, job: str, namespace: str, instructions: ServerInstructions) -> None:
         members = instructions.members
         try:
-            await self._call("PUT", address, "/keys", job, namespace, instructions.keys)
+            await self._call("PUT", address, "/keys", job=job, namespace=namespace, body=instructions.keys)
         except Unknown:  # an earlier version, which can shut out a silo only as a whole
             members -= {silo for silo, pin in instructions.keys.items() if pin == NO_KEY}
         spec = {
@@ -96,14 +96,16 @@ class Admin:
             "output": instructions.output,
             **instructions.timeouts,
         }
-        await self._call("PUT", address, "/spec", job, namespace, spec)
+        await self._call("PUT", address, "/spec", job=job, namespace=namespace, body=spec)
         with contextlib.suppress(Unknown):  # an earlier version, in which no silo has settings of its own
-            await self._call("PUT", address, "/settings", job, namespace, instructions.settings)
+            await self._call("PUT", address, "/settings", job=job, namespace=namespace, body=instructions.settings)
         with contextlib.suppress(Unknown):  # an earlier version, which waits only for gatherSeconds
-            await self._call("PUT", address, "/starting", job, namespace, sorted(instructions.starting))
-        await self._call("PUT", address, "/members", job, namespace, sorted(members))
+            await self._call(
+                "PUT", address, "/starting", job=job, namespace=namespace, body=sorted(instructions.starting)
+            )
+        await self._call("PUT", address, "/members", job=job, namespace=namespace, body=sorted(members))
         with contextlib.suppress(Unknown):  # an earlier version, which does not know of queues
-            await self._call("PUT", address, "/queued", job, namespace, sorted(instructions.queued))
+            await self._call("PUT", address, "/queued", job=job, namespace=namespace, body=sorted(instructions.queued))
 
     async def _call(self, method: str, address: str, path: str, job: str, namespace: str, body: Any = None) -> Any:
         if self._session is None:

@@ -45,8 +45,8 @@ def phase(obj: Object) -> str:
 def listed(jobs: Iterable[Object]) -> tuple[list[Object], int]:
     """Returns the jobs that have metrics of their own, and the number of the others. Running jobs come first, then
     those that ended last."""
-    found = sorted(jobs, key=_ended_at, reverse=True)
-    return found[:MAX_JOBS], max(0, len(found) - MAX_JOBS)
+    newest_first = sorted(jobs, key=_ended_at, reverse=True)
+    return newest_first[:MAX_JOBS], max(0, len(newest_first) - MAX_JOBS)
 
 
 def _ended_at(obj: Object) -> float:

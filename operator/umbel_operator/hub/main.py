@@ -70,7 +70,9 @@ async def serve(
         loops = JobLoops()
         silos = SiloRegistry(kube, loops.silos_changed)
         clients = ClientIndex(kube, loops.client_changed)
-        context = HubContext(kube, ca, silos, clients, settings, metrics, loops.turns)
+        context = HubContext(
+            kube=kube, ca=ca, silos=silos, clients=clients, settings=settings, metrics=metrics, turns=loops.turns
+        )
         stack.push_async_callback(context.admin.close)
         # Every replica is behind the Services, so one that waits for the Lease has to answer silos too.
         work = [keep_gauges(loops, context), hub_ca.keep(kube, settings, ca, loops.ca_changed, metrics.ca_lost.set)]
@@ -82,7 +84,7 @@ async def serve(
             if inner is not None:
                 work.append(service.run(inner, for_entrance=True))
         has_ca.set()
-        await _run(_lead(lease, loops, context, joining, version, stop), work, stop)
+        await _run(_lead(lease, loops, context, joining=joining, version=version, stop=stop), work, stop)
 
     async with contextlib.AsyncExitStack() as stack:
         stack.push_async_callback(kube.close)

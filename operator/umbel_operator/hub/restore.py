@@ -49,8 +49,10 @@ async def restore(kube: Kube, backup: HubBackup, namespace: str, skipped: Collec
         await _restore_silo(kube, silo, backup.invitations.get(silo["metadata"]["name"]))
     for volume in backup.volumes:
         meta = volume["metadata"]
-        own = {name: text for name, text in meta.get("annotations", {}).items() if name.startswith(names.PREFIX)}
-        notes = {"labels": meta["labels"], "annotations": own}
+        umbel_annotations = {
+            name: text for name, text in meta.get("annotations", {}).items() if name.startswith(names.PREFIX)
+        }
+        notes = {"labels": meta["labels"], "annotations": umbel_annotations}
         await kube.patch(PVC, meta["name"], meta["namespace"], {"metadata": notes})
     for job in jobs:
         await _write(kube, _without_downtime(job), MANAGER, names.HUB_MANAGER)

@@ -91,8 +91,8 @@ class Uninstall:
         return await _list(self._kube, FEDERATED_JOB)
 
     async def _operator_ready(self) -> bool:
-        found = await self._kube.get(DEPLOYMENT, self._deployment, self._namespace)
-        return bool(found and (found.get("status") or {}).get("readyReplicas"))
+        deployment = await self._kube.get(DEPLOYMENT, self._deployment, self._namespace)
+        return bool(deployment and (deployment.get("status") or {}).get("readyReplicas"))
 
     async def _stop_operator(self) -> None:
         found = await scale_down(self._kube, self._deployment, self._namespace)
@@ -106,16 +106,16 @@ class Uninstall:
     async def _stop_servers(self) -> None:
         # Without its digest, the next operator writes the StatefulSet again, which starts the server.
         stopped = {"metadata": {"annotations": {names.DIGEST: None}}, "spec": {"replicas": 0}}
-        found = await self._kube.list(STATEFUL_SET, selector=SERVERS)
-        for server in found:
+        servers = await self._kube.list(STATEFUL_SET, selector=SERVERS)
+        for server in servers:
             meta = server["metadata"]
             await self._kube.patch(STATEFUL_SET, meta["name"], meta["namespace"], stopped)
         await self._wait_until_gone(self._running_servers, "servers")
-        self._say(f"{len(found)} servers stopped; their jobs go on when a hub is installed again")
+        self._say(f"{len(servers)} servers stopped; their jobs go on when a hub is installed again")
 
     async def _running_servers(self) -> Objects:
-        found = await self._kube.list(STATEFUL_SET, selector=SERVERS)
-        return [server for server in found if (server.get("status") or {}).get("replicas")]
+        servers = await self._kube.list(STATEFUL_SET, selector=SERVERS)
+        return [server for server in servers if (server.get("status") or {}).get("replicas")]
 
     async def _remove_finalizers(self) -> None:
         while waiting := [job["metadata"] for job in await self._jobs() if _has_finalizer(job)]:
@@ -154,9 +154,9 @@ class Uninstall:
 
     async def _wait_until_gone(self, left: Callable[[], Awaitable[Objects]], what: str) -> None:
         """Waits until ``left`` returns nothing, or until the time is up."""
-        while found := await left():
+        while remaining := await left():
             if time.monotonic() > self._deadline:
-                self._say(f"gave up waiting for {len(found)} {what}")
+                self._say(f"gave up waiting for {len(remaining)} {what}")
                 return
             await asyncio.sleep(POLL_SECONDS)
 

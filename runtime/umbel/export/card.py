@@ -107,9 +107,9 @@ def _describe_code(source: Source, saved: SavedModel) -> Iterator[str]:
         yield f"- `{without_silos(name)}` is defined in `{without_silos(place)}`."
     yield from [""] * bool(saved.classes)
     code = "script" if app.get("script") else "client"  # a script's client is Umbel's own
-    told = {field: without_silos(app[field]) for field in (code, "args", "config") if app.get(field)}
+    app_settings = {field: without_silos(app[field]) for field in (code, "args", "config") if app.get(field)}
     yield from ("The job has built the model with this code and these settings:", "")
-    yield from ("```yaml", yaml.safe_dump(told, sort_keys=False, allow_unicode=True).rstrip(), "```", "")
+    yield from ("```yaml", yaml.safe_dump(app_settings, sort_keys=False, allow_unicode=True).rstrip(), "```", "")
     own_keys = sorted(source.job.spec.settings().own.get(source.silo, {}).keys() - {DATA_KEY, ROLE_KEY})
     if own_keys:  # their values may tell which silo it is
         listed = ", ".join(f"`{without_silos(key)}`" for key in own_keys)

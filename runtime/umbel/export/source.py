@@ -114,7 +114,17 @@ def find_source(path: Path, model: Path | None, *, best: bool) -> Source:
     prepared_job = with_result(job, names.prepared_json) if names.prepared_json else job
     # With a config of its own, a silo may have built its model with other settings than the server.
     settings = file.settings if silo else next((one.settings for one in files if one.settings), "")
-    return Source(prepared_job, model, record, code, seed, silo, names, frozen, settings)
+    return Source(
+        job=prepared_job,
+        model=model,
+        record=record,
+        code=code,
+        seed=seed,
+        silo=silo,
+        names=names,
+        frozen=frozen,
+        settings=settings,
+    )
 
 
 def _choose_model(path: Path, run: RunDirectory | None, job: FederatedJob, *, best: bool) -> Path:

@@ -146,10 +146,10 @@ class Builder:
         if self.kind != "buildah":
             confined = (*AS_A_POD, "--read-only", "--tmpfs=/tmp:rw,exec,mode=1777")
             return self._call("run", "--rm", *confined, f"--entrypoint={command[0]}", image, *command[1:])
-        made = self._call("from", "--pull-never", "--quiet", f"--name=umbel-check-{secrets.token_hex(4)}", image)
-        if made.returncode:
-            return made
-        container = last_line(made.stdout)
+        created = self._call("from", "--pull-never", "--quiet", f"--name=umbel-check-{secrets.token_hex(4)}", image)
+        if created.returncode:
+            return created
+        container = last_line(created.stdout)
         # buildah has no --read-only. These are the folders that a Containerfile may have given to the user.
         mounts = [f"--mount=type=bind,from={image},source={path},target={path},ro" for path in ("/app", "/opt")]
         try:
@@ -225,8 +225,8 @@ def registry_of(image: str) -> str:
 
 def own_fault(output: str) -> str:
     """Returns the last error of Umbel's in a container's output, or "". Docker puts a step and a time before it."""
-    found: list[str] = re.findall(r"^[#0-9. ]*umbel: (.*)", output, re.MULTILINE)
-    return found[-1] if found else ""
+    faults: list[str] = re.findall(r"^[#0-9. ]*umbel: (.*)", output, re.MULTILINE)
+    return faults[-1] if faults else ""
 
 
 def last_line(text: str) -> str:

@@ -50,7 +50,7 @@ def build_image(manifest: Path, settings: BuildSettings) -> str:
     image = settings.push or f"localhost/{job.metadata.name}"
     if not REFERENCE.fullmatch(image):
         raise CliError("--push: is not the name of an image; write it in lower case, like registry.example.org/fl/job")
-    asked = architecture.asked_for(settings.options)
+    target_arch = architecture.asked_for(settings.options)
     builder = Builder.find(settings.program, settings.options, registry_of(image) if settings.plain_http else "")
     containerfile = _find_or_write_recipe(manifest.parent)
     if recipe.takes_client_image(containerfile) and not (settings.base or settings.push):
@@ -59,13 +59,23 @@ def build_image(manifest: Path, settings: BuildSettings) -> str:
     left_out, are_listed = _keep_private_files_out(job, containerfile, builder)
     inputs = _digest_inputs(manifest, job, containerfile, settings)
 
-    arguments = _list_arguments(job, manifest.parent) | {"BASE": _choose_base(builder, containerfile, settings, asked)}
+    arguments = _list_arguments(job, manifest.parent) | {
+        "BASE": _choose_base(builder, containerfile, settings, target_arch)
+    }
     try:
         with contextlib.ExitStack() as stack:
             folder = manifest.parent
             if not are_listed:
                 folder = stack.enter_context(results.copy_without(left_out, containerfile, builder.kind))
-            _build(builder, image, manifest, containerfile, folder, arguments, check.remedy_for_code(job))
+            _build(
+                builder,
+                image,
+                manifest=manifest,
+                containerfile=containerfile,
+                folder=folder,
+                arguments=arguments,
+                code_remedy=check.remedy_for_code(job),
+            )
         credentials.refuse_in_image(builder, image, containerfile)
         _check(builder, image, job, settings)
     except CodeFailed as error:

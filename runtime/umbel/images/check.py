@@ -140,11 +140,11 @@ def try_initial(builder: Builder, image: str, job: FederatedJob) -> ImageMeasure
             remedy = "call `report` inside a loop over `rounds`" if job.spec.app.script else "give the client a `fit`"
             raise CodeFailed(f"spec.app: the code does not train; {remedy}, {TO_EVALUATE}")
         return measured
-    own = own_fault(done.stderr)
-    _reject_failed_import(image, own)
-    if own:
+    code_fault = own_fault(done.stderr)
+    _reject_failed_import(image, code_fault)
+    if code_fault:
         remedy = "a pod is offline, read-only and not root, so put what the code needs into the image, outside /tmp"
-        raise CodeFailed(f"{image} would fail in a pod: {own}; {remedy}")
+        raise CodeFailed(f"{image} would fail in a pod: {code_fault}; {remedy}")
     remedy = f"check that `{builder.program} run` works here, and that the base is Umbel's client image 0.2 or later"
     raise CliError(f"{image} cannot be tried: {last_line(done.stderr)}; {remedy}, or give --no-check")
 

@@ -61,9 +61,9 @@ def refuse_in(containerfile: Path, program: str) -> None:
     for ignore in context.find_ignore_files(containerfile, program):
         rules = context.read_rules(ignore)
         copied = context.list_copied_files(containerfile, rules)
-        found = [f"{path} is {kind}" for path, kind in _private(folder, copied, rules)]
-        if found:
-            raise CliError(f"{folder}: {_listed(found)}, and every silo could read the image; {_remedy(ignore)}")
+        findings = [f"{path} is {kind}" for path, kind in _private(folder, copied, rules)]
+        if findings:
+            raise CliError(f"{folder}: {_listed(findings)}, and every silo could read the image; {_remedy(ignore)}")
 
 
 def publish_sample(containerfile: Path, program: str, sample: str) -> None:
@@ -100,8 +100,8 @@ def refuse_in_image(builder: Builder, image: str, containerfile: Path) -> None:
     folder = containerfile.parent
     ignore_files = context.find_ignore_files(containerfile, builder.kind)
     rules = [rule for ignore in ignore_files for rule in context.read_rules(ignore)]
-    own = (path for path in context.list_files(folder, ()) if not _is_installed(path))
-    private = {folder / path: kind for path, kind in _private(folder, own, rules)}
+    project_files = (path for path in context.list_files(folder, ()) if not _is_installed(path))
+    private = {folder / path: kind for path, kind in _private(folder, project_files, rules)}
     if not private:
         return
     try:
@@ -111,9 +111,11 @@ def refuse_in_image(builder: Builder, image: str, containerfile: Path) -> None:
         example = next(iter(private)).relative_to(folder)
         remedy = f"build from a folder without data and credentials, such as {example}"
         raise CliError(f"{image} cannot be searched for private files: {error}; {remedy}") from error
-    found = [f"{path.relative_to(folder)} is {private[path]} (copied to {copied[path]})" for path in sorted(copied)]
-    if found:
-        raise CliError(f"{folder}: {_listed(found)}, and every silo could read the image; {_remedy(ignore_files[0])}")
+    findings = [f"{path.relative_to(folder)} is {private[path]} (copied to {copied[path]})" for path in sorted(copied)]
+    if findings:
+        raise CliError(
+            f"{folder}: {_listed(findings)}, and every silo could read the image; {_remedy(ignore_files[0])}"
+        )
 
 
 def _listed(found: Sequence[str]) -> str:

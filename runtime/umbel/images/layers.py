@@ -53,7 +53,7 @@ def search(archive: IO[bytes], paths: Iterable[Path]) -> dict[Path, str]:
         UnreadableImageError: If any layer could not be searched.
     """
     wanted = WantedFiles(paths)
-    found: dict[Path, str] = {}
+    image_paths: dict[Path, str] = {}
     searched: set[str] = set()
     layers: list[str] = []
     try:
@@ -63,7 +63,7 @@ def search(archive: IO[bytes], paths: Iterable[Path]) -> dict[Path, str]:
                 continue
             try:
                 for file, data in _files(content, links=set()):
-                    found |= dict.fromkeys(wanted.equal_to(file.size, data), f"/{file.name.removeprefix('./')}")
+                    image_paths |= dict.fromkeys(wanted.equal_to(file.size, data), f"/{file.name.removeprefix('./')}")
             except tarfile.TarError:
                 continue  # The archive also has JSON files. Only its manifest says which members are layers.
             searched.add(member.name)
@@ -74,7 +74,7 @@ def search(archive: IO[bytes], paths: Iterable[Path]) -> dict[Path, str]:
     unread = [layer for layer in layers if layer not in searched]
     if unread:
         raise UnreadableImageError(f"layer {unread[0]} is missing, or has an unknown format")
-    return found
+    return image_paths
 
 
 def _files(archive: IO[bytes], links: set[str]) -> Iterator[tuple[tarfile.TarInfo, IO[bytes]]]:

@@ -107,8 +107,10 @@ def copy_without(left_out: Sequence[JobResult], containerfile: Path, program: st
     def is_copied(path: Path) -> bool:
         if path in skipped:
             return False
-        own = path.relative_to(folder)
-        return any(context.is_let_in(own, rules, or_below=os.path.isdir(path)) for rules in rules_by_file.values())
+        relative_path = path.relative_to(folder)
+        return any(
+            context.is_let_in(relative_path, rules, or_below=os.path.isdir(path)) for rules in rules_by_file.values()
+        )
 
     def list_omitted(parent: str, names: list[str]) -> list[str]:
         return [name for name in names if not is_copied(Path(parent, name))]

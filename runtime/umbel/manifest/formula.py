@@ -179,12 +179,12 @@ def _atom(tokens: Tokens, depth: int) -> list[Term]:
 
 
 def _distinct(terms: list[Term]) -> list[Term]:
-    found: dict[frozenset[Factor], Term] = {}
+    unique_terms: dict[frozenset[Factor], Term] = {}
     for term in terms:
-        found.setdefault(frozenset(term), tuple(dict.fromkeys(term)))
-    if len(found) > MAX_TERMS:
+        unique_terms.setdefault(frozenset(term), tuple(dict.fromkeys(term)))
+    if len(unique_terms) > MAX_TERMS:
         raise NotationError(f"has more than {MAX_TERMS} terms", "use fewer")
-    return list(found.values())
+    return list(unique_terms.values())
 
 
 def _factor(tokens: Tokens) -> Factor:

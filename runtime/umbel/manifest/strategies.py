@@ -331,8 +331,8 @@ def check_parameters(name: str, given: Mapping[str, float]) -> Iterator[Fault]:
 
 def complete(name: str, given: Mapping[str, float]) -> dict[str, float]:
     """Returns ``given`` with the defaults of a strategy of this file filled in."""
-    found = STRATEGIES.get(name)
-    if found is None:
+    strategy_profile = STRATEGIES.get(name)
+    if strategy_profile is None:
         return dict(given)
-    defaults = {key: p.default for key, p in found.parameters.items() if p.default is not None}
-    return {key: given.get(key, defaults.get(key, 0.0)) for key in found.parameters}
+    defaults = {key: p.default for key, p in strategy_profile.parameters.items() if p.default is not None}
+    return {key: given.get(key, defaults.get(key, 0.0)) for key in strategy_profile.parameters}

@@ -31,8 +31,8 @@ def header(title: str, state: str, kind: str, reason: str = "") -> str:
     Args:
         kind: "good", "bad" or "open", which sets the colour of the state.
     """
-    told = f'<p class="reason">{html.escape(reason)}</p>' if reason else ""
-    return f'<header><h1>{html.escape(title)}</h1><span class="state {kind}">{html.escape(state)}</span>{told}</header>'
+    note = f'<p class="reason">{html.escape(reason)}</p>' if reason else ""
+    return f'<header><h1>{html.escape(title)}</h1><span class="state {kind}">{html.escape(state)}</span>{note}</header>'
 
 
 def section(title: str, note: str, figures: Sequence[str]) -> str:

@@ -210,7 +210,7 @@ def parse_all(text: str, name: str) -> list[Record]:
         CliError: If any other line is not a record.
     """
     lines = text.splitlines()
-    found: dict[tuple[int, int], Record] = {}
+    by_attempt: dict[tuple[int, int], Record] = {}
     for number, line in enumerate(lines, 1):
         try:
             record = parse(json.loads(line))
@@ -218,8 +218,8 @@ def parse_all(text: str, name: str) -> list[Record]:
             if number == len(lines):
                 break
             raise CliError(f"{name}, line {number}: is not the record of a round; remove that line") from error
-        found[record.round, record.attempt] = record
-    return _merge_late_evaluations(found)
+        by_attempt[record.round, record.attempt] = record
+    return _merge_late_evaluations(by_attempt)
 
 
 def _merge_late_evaluations(by_attempt: dict[tuple[int, int], Record]) -> list[Record]:

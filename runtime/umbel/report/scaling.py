@@ -24,8 +24,8 @@ def scaling_of(job: FederatedJob | None, result: str | None) -> Scaling:
     """
     if not (result and job and job.spec.data and job.spec.prepare and job.spec.prepare.scaling):
         return []
-    found = json.loads(result)
-    features = zip(job.spec.data.features, found["means"], found["deviations"], strict=True)
+    statistics = json.loads(result)
+    features = zip(job.spec.data.features, statistics["means"], statistics["deviations"], strict=True)
     return [(name, f"{mean:.4g}", f"{deviation:.4g}") for name, mean, deviation in features]
 
 

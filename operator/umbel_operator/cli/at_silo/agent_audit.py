@@ -50,17 +50,17 @@ def audit_command(job: str, export: bool, expect: str, resume: bool, **where: An
         return store, await store.parts()
 
     store, parts = state.run(work)
-    found = chain.read(parts)
+    audit_chain = chain.read(parts)
     if export:
         click.echo("".join(parts[number] for number in sorted(parts)), nl=False)
     else:
-        _list(found, job, state.site)
-    if waiting := _count_unrecorded(state, found):
+        _list(audit_chain, job, state.site)
+    if waiting := _count_unrecorded(state, audit_chain):
         click.echo(f"umbel: the record lacks {waiting} of the silo's decisions, until its agent writes them", err=True)
-    _check(found, store, expect)
-    intact = "intact since it was resumed" if found.earlier_faults else "intact"
-    summary = f"{len(found.entries)} entries, {intact}; the last hash is {found.head}"
-    click.echo(summary if found.entries else f"there is no entry in {store.where}", err=export)
+    _check(audit_chain, store, expect)
+    intact = "intact since it was resumed" if audit_chain.earlier_faults else "intact"
+    summary = f"{len(audit_chain.entries)} entries, {intact}; the last hash is {audit_chain.head}"
+    click.echo(summary if audit_chain.entries else f"there is no entry in {store.where}", err=export)
 
 
 async def refuse_if_damaged(storage: SiloStorage) -> None:
@@ -71,9 +71,9 @@ async def refuse_if_damaged(storage: SiloStorage) -> None:
     Raises:
         DamagedRecord: If the record is damaged.
     """
-    found = await read_if_allowed(storage.record)
-    if found is not None:
-        audit_record.require_intact(found, storage.record)
+    audit_chain = await read_if_allowed(storage.record)
+    if audit_chain is not None:
+        audit_record.require_intact(audit_chain, storage.record)
 
 
 def user_name() -> str:

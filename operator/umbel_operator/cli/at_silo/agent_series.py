@@ -112,12 +112,12 @@ def series_command(revoke: str, **where: Any) -> int:
     state = AgentState.of(**where)
 
     async def work(stores: Sequence[ApprovalStore]) -> list[JobSeries]:
-        found = [(store, series) for store in stores for series in (await StoredApprovals.read(store)).series]
-        for store, series in found:
+        stored_series = [(store, series) for store in stores for series in (await StoredApprovals.read(store)).series]
+        for store, series in stored_series:
             if series.name == revoke:
                 revocation = _revocation_of(series)
                 await _change(store, lambda known: [other for other in known if other.name != revoke], revocation)
-        return [series for _, series in found]
+        return [series for _, series in stored_series]
 
     # The agent takes the series' name off its jobs as soon as it is revoked.
     members = [request for request, _ in stored_requests(state) if request.series == revoke] if revoke else []
@@ -203,8 +203,8 @@ async def _change(
 
 async def _recorded(storage: SiloStorage) -> list[chain.Entry] | None:
     """Returns None if this user may not read the audit record."""
-    found = await read_if_allowed(storage.record)
-    return found.entries if found else None
+    audit_chain = await read_if_allowed(storage.record)
+    return audit_chain.entries if audit_chain else None
 
 
 def _list(known: Sequence[JobSeries], recorded: Sequence[chain.Entry] | None) -> None:

@@ -166,7 +166,7 @@ class AgentService:
 
 def command(run: click.Command) -> click.Command:
     """Builds the command `umbel agent service`, which accepts all options of the command ``run``."""
-    own = [
+    service_options = [
         click.Option(["--start"], is_flag=True, help=START_HELP),
         click.Option(["--cron"], is_flag=True, help=CRON_HELP),
         click.Option(
@@ -177,14 +177,14 @@ def command(run: click.Command) -> click.Command:
     def write(start: bool, cron: bool, output: Path | None, **options: Any) -> None:
         # The service gets these as options, because it will not have this shell's variables.
         options["site_file"], options["state_dir"] = site_to_run(options["site_file"], options["state_dir"])
-        found = site.load(options["site_file"])
-        options["backend"] = backend_of(found, options["backend"])
+        site_settings = site.load(options["site_file"])
+        options["backend"] = backend_of(site_settings, options["backend"])
         names = ("hub_secret", "kubeconfig", "context", "namespace")
         selection.check_options(options["backend"], {f"--{name.replace('_', '-')}": options[name] for name in names})
         if options["context"] and options["kubeconfig"] is None:
             raise CliError("--context: a service does not have this shell's KUBECONFIG; give --kubeconfig too")
-        folder = (options["state_dir"] or default_directory(found.silo)).expanduser().absolute()
-        agent = AgentService(found.silo, folder, list(_words(run, options)), cron, options["hub"])
+        folder = (options["state_dir"] or default_directory(site_settings.silo)).expanduser().absolute()
+        agent = AgentService(site_settings.silo, folder, list(_words(run, options)), cron, options["hub"])
         if not start:
             _write_and_advise(agent, output)
         elif output or options["hub_secret"]:
@@ -194,7 +194,7 @@ def command(run: click.Command) -> click.Command:
             agent.check()
             agent.start()
 
-    return click.Command("service", params=[*run.params, *own], callback=write, help=HELP)
+    return click.Command("service", params=[*run.params, *service_options], callback=write, help=HELP)
 
 
 def _write_and_advise(agent: AgentService, output: Path | None) -> None:
@@ -219,13 +219,13 @@ def _write_and_advise(agent: AgentService, output: Path | None) -> None:
 
 def _environment() -> dict[str, str]:
     """Returns this shell's variables with absolute paths, because a service starts in another folder."""
-    found = dict(os.environ)
+    environment = dict(os.environ)
     for name, value in os.environ.items():
         if value and name in service.PATHS:
-            found[name] = _absolute(value)
+            environment[name] = _absolute(value)
         elif name in service.PATH_LISTS:
-            found[name] = os.pathsep.join(_absolute(path) for path in value.split(os.pathsep) if path)
-    return found
+            environment[name] = os.pathsep.join(_absolute(path) for path in value.split(os.pathsep) if path)
+    return environment
 
 
 def _absolute(path: str) -> str:

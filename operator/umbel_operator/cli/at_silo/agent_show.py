@@ -58,7 +58,16 @@ def show_command(job: str | None, manifest: Path | None, html: bool, **where: An
     except ValueError as error:
         raise CliError(f"{job}: its terms are not understood, so the agent refuses it: {error!r}") from None
     spending = " ".join(spending_lines(request, state))
-    described = JobAtSilo(request, terms, state.site, status, spending, manifest is None, refusal, state.found)
+    described = JobAtSilo(
+        request=request,
+        terms=terms,
+        site=state.site,
+        status=status,
+        spending=spending,
+        exists=manifest is None,
+        refusal=refusal,
+        installed=state.found,
+    )
     described = replace(described, probed=latest_confinement(state, request, exists=manifest is None))
     described = replace(described, comparison=" ".join(comparison_lines(request, state)), review=review)
     title = f"Job {request.namespace}/{request.job} in silo {state.site.silo}"

@@ -117,16 +117,24 @@ class AgentState:
             site = load(site_file)
         else:
             find = _find if quiet else find_agent
-            found = find(backend, state_dir, kubeconfig, namespace, context)
-            site = found.site
-            state_dir = found.state_dir or state_dir
-            namespace = found.namespace
+            agent = find(backend, state_dir, kubeconfig, namespace, context)
+            site = agent.site
+            state_dir = agent.state_dir or state_dir
+            namespace = agent.namespace
         backend = backend_of(site, backend)
         selection.check_options(backend, of_clusters)
         if backend == "kubernetes" and state_dir is not None:
             remedy = "leave it out, and unset UMBEL_STATE_DIR"
             raise CliError(f"--state-dir: is not where an agent in a cluster keeps its state; {remedy}")
-        state = cls(site, backend, state_dir, kubeconfig, namespace, context, found=site_file is None)
+        state = cls(
+            site=site,
+            backend=backend,
+            state_dir=state_dir,
+            kubeconfig=kubeconfig,
+            namespace=namespace,
+            context=context,
+            found=site_file is None,
+        )
         if backend != "kubernetes":
             _check_silo(state.folder, site.silo)
         return state
@@ -204,19 +212,19 @@ def site_to_run(site_file: Path | None, state_dir: Path | None) -> tuple[Path, P
     """
     if site_file is not None:
         return site_file, state_dir
-    found = found_agent.on_this_machine(state_dir)
-    if found is None or found.site_file is None:
+    agent = found_agent.on_this_machine(state_dir)
+    if agent is None or agent.site_file is None:
         raise CliError("no agent has run here yet; name its site file with --site or UMBEL_SITE")
-    return found.site_file, found.state_dir
+    return agent.site_file, agent.state_dir
 
 
 def find_agent(
     backend: BackendName | None, state_dir: Path | None, kubeconfig: Path | None, namespace: str, context: str | None
 ) -> found_agent.FoundAgent:
     """Returns the agent that the options leave, and tells the user which it is. Raises CliError."""
-    found = _find(backend, state_dir, kubeconfig, namespace, context)
-    click.echo(f"silo {found.site.silo}, in {found.state_dir or f'the namespace {found.namespace}'}", err=True)
-    return found
+    agent = _find(backend, state_dir, kubeconfig, namespace, context)
+    click.echo(f"silo {agent.site.silo}, in {agent.state_dir or f'the namespace {agent.namespace}'}", err=True)
+    return agent
 
 
 def _find(
@@ -224,9 +232,9 @@ def _find(
 ) -> found_agent.FoundAgent:
     """Looks on this machine and then in the cluster, unless an option rules out one of them. Raises CliError."""
     if not (backend == "kubernetes" or kubeconfig or namespace or context):
-        found = found_agent.on_this_machine(state_dir)
-        if found is not None:
-            return found
+        agent = found_agent.on_this_machine(state_dir)
+        if agent is not None:
+            return agent
         if backend or state_dir:
             place = state_dir or "a default state directory"
             raise CliError(f"no agent has run in {place} and noted its site file there; give --site and --state-dir")

@@ -72,7 +72,14 @@ def uninstall_command(
     removes the agent's service, and lists what stays. If you run the agent by hand, stop it first.
     """
     if not (deployment and pods) or backend not in (None, "kubernetes"):
-        state = AgentState.of(site_file, backend, state_dir, kubeconfig, namespace, context)
+        state = AgentState.of(
+            site_file=site_file,
+            backend=backend,
+            state_dir=state_dir,
+            kubeconfig=kubeconfig,
+            namespace=namespace,
+            context=context,
+        )
         if state.backend == "kubernetes":
             raise CliError(f"{'--pods' if deployment else '--deployment'}: is missing; an agent in a cluster needs it")
         of_clusters = {"--deployment": deployment, "--pods": pods, "--hub-secret": hub_secret, "--release": release}
@@ -80,12 +87,34 @@ def uninstall_command(
             raise CliError(f"{option}: does not apply to the backend {state.backend}; leave it out")
     elif site_file is not None:  # as in the chart's hook
         as_pod = not (kubeconfig or context)
-        state = AgentState(load(site_file), "kubernetes", None, kubeconfig, namespace, context, as_pod=as_pod)
+        state = AgentState(
+            site=load(site_file),
+            backend="kubernetes",
+            state_dir=None,
+            kubeconfig=kubeconfig,
+            namespace=namespace,
+            context=context,
+            as_pod=as_pod,
+        )
     else:
-        found = find_agent("kubernetes", None, kubeconfig, namespace, context)
-        state = AgentState(found.site, "kubernetes", None, kubeconfig, found.namespace, context)
+        agent = find_agent("kubernetes", None, kubeconfig, namespace, context)
+        state = AgentState(
+            site=agent.site,
+            backend="kubernetes",
+            state_dir=None,
+            kubeconfig=kubeconfig,
+            namespace=agent.namespace,
+            context=context,
+        )
     deadline = time.monotonic() + timeout
-    order = UninstallOrder(deadline, click.echo, partial(click.echo, err=True), deployment, pods, release)
+    order = UninstallOrder(
+        deadline=deadline,
+        say=click.echo,
+        remark=partial(click.echo, err=True),
+        deployment=deployment,
+        pods=pods,
+        release=release,
+    )
     replace(state, hub_secret=hub_secret).act(lambda workloads: workloads.uninstall(order))
 
 

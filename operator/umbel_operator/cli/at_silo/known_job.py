@@ -43,9 +43,9 @@ def find_job(name: str, state: AgentState) -> KnownJob:
         return KnownJob(_find_recorded(name, entire), None, entire, known_answers(entire, stores))
     with contextlib.suppress(OSError):  # `approve --digest` checks the request without this note
         ShownRequests(state.folder).show([request])
-    own = next(stored for candidate, stored in waiting if candidate is request)
+    approvals = next(stored for candidate, stored in waiting if candidate is request)
     recorded = read_record_if_allowed(state)
-    return KnownJob(request, own, recorded or (), known_answers(recorded, stores))
+    return KnownJob(request, approvals, recorded or (), known_answers(recorded, stores))
 
 
 def last_decisions(recorded: Sequence[chain.Entry]) -> dict[str, chain.Entry]:

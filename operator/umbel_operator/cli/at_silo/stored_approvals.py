@@ -100,13 +100,15 @@ def read_record_if_allowed(state: AgentState) -> list[chain.Entry] | None:
 def named(name: str, requests: Iterable[ApprovalRequest]) -> ApprovalRequest | None:
     """Finds a request by its own name, by its job's, or by NAMESPACE/JOB. Raises CliError if that is ambiguous."""
     requests = list(requests)
-    own = [request for request in requests if request.name == name]
-    if own:
-        return own[0]
-    found = [request for request in requests if name in request.job_names]
-    if len(found) > 1:
-        raise CliError(f"{name}: several jobs have this name; write one of {', '.join(one.name for one in found)}")
-    return found[0] if found else None
+    by_request_name = [request for request in requests if request.name == name]
+    if by_request_name:
+        return by_request_name[0]
+    by_job_name = [request for request in requests if name in request.job_names]
+    if len(by_job_name) > 1:
+        raise CliError(
+            f"{name}: several jobs have this name; write one of {', '.join(one.name for one in by_job_name)}"
+        )
+    return by_job_name[0] if by_job_name else None
 
 
 def found_in(name: str, known: Sequence[StoredApprovals]) -> tuple[StoredApprovals, ApprovalRequest]:

@@ -54,7 +54,16 @@ async def read_report(kube: Kube, volume: ModelVolume, live: Object | None, imag
     in_condition = find(status.get("conditions"), TRAINING_WARNING).get("message", "").splitlines()
     warnings = list(status.get("warnings", {}).values()) or in_condition
     report = Report(
-        volume.job, outcome, reason, total, shown, rounds, energy, silos=silos, scaling=scaling, warnings=warnings
+        job=volume.job,
+        outcome=outcome,
+        reason=reason,
+        total=total,
+        settings=shown,
+        records=rounds,
+        energy=energy,
+        silos=silos,
+        scaling=scaling,
+        warnings=warnings,
     )
     if job is None or job.spec.evaluation.initial or job.spec.continue_from:  # each reading takes a pod
         lines = (await read_files(kube, volume, image, INITIAL)).decode(errors="replace")
@@ -82,9 +91,11 @@ def _intact(history: str, volume: ModelVolume) -> str:
     to repair. The last line may be incomplete because the server is still writing it."""
     lines = history.splitlines()
     damaged = [number for number, line in enumerate(lines, 1) if not records.parse_all(line, HISTORY)]
-    told = [str(number) for number in damaged if number < len(lines)]
-    if told:
-        click.echo(f"{volume.name}: the report lacks the damaged lines of {HISTORY}: {', '.join(told)}", err=True)
+    reported_lines = [str(number) for number in damaged if number < len(lines)]
+    if reported_lines:
+        click.echo(
+            f"{volume.name}: the report lacks the damaged lines of {HISTORY}: {', '.join(reported_lines)}", err=True
+        )
     return "\n".join(line for number, line in enumerate(lines, 1) if number not in damaged)
 
 
@@ -96,15 +107,15 @@ def _outcome(volume: ModelVolume, live: Object | None) -> tuple[str, str]:
     conditions: list[Any] = (live.get("status") or {}).get("conditions") or []
     for outcome in ("Complete", "Failed"):
         if is_true(conditions, outcome):
-            found = find(conditions, outcome)
-            said = str(found.get("message") or found.get("reason") or "")
-            return outcome, said if outcome == "Failed" or any(
-                warning in said for warning in (*WARNINGS, CONTINUED)
+            condition = find(conditions, outcome)
+            message = str(condition.get("message") or condition.get("reason") or "")
+            return outcome, message if outcome == "Failed" or any(
+                warning in message for warning in (*WARNINGS, CONTINUED)
             ) else ""
     return "", ""
 
 
 async def _manifest(kube: Kube, volume: ModelVolume) -> FederatedJob | None:
     """Returns the job as its server read it, with the silos that took part."""
-    found = await kube.get(CONFIG_MAP, names.server(volume.job), volume.namespace)
-    return resolve(parse(json.loads(found["data"]["job.json"]))) if found else None
+    config_map = await kube.get(CONFIG_MAP, names.server(volume.job), volume.namespace)
+    return resolve(parse(json.loads(config_map["data"]["job.json"]))) if config_map else None

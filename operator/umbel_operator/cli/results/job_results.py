@@ -33,11 +33,11 @@ async def read(kube: Kube, volume: volumes.ModelVolume, image: str) -> dict[str,
     """Returns the files by their names. Raises CliError or ApiError."""
     command = ["python3", "-c", PRINT_RESULTS, f"{volume_reader.ROOT}/job/results"]
     printed = json.loads(await volume_reader.read_output(kube, await volumes.claim(kube, volume, image), command))
-    found = {Path(name).name: base64.b64decode(content) for name, content in printed.items()}
-    if f"sha256:{hashlib.sha256(found.get(RESULT, b'')).hexdigest()}" != volume.digest:
+    results = {Path(name).name: base64.b64decode(content) for name, content in printed.items()}
+    if f"sha256:{hashlib.sha256(results.get(RESULT, b'')).hexdigest()}" != volume.digest:
         remedy = "try again; if it stays so, restore the volume from a backup, or run the job again"
         raise CliError(f"{volume.name}: {RESULT} does not have the recorded digest {volume.digest}; {remedy}")
-    return found
+    return results
 
 
 def page(job: str, results: dict[str, bytes], silos: Sequence[SiloRow] = ()) -> str:

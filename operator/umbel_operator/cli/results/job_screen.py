@@ -241,11 +241,11 @@ def warnings(job: Object) -> Iterator[str]:
     if refused and _has_script(job):
         yield SCRIPT_RULE
     for type_, bad in TROUBLES:
-        found = find(conditions, type_)
-        if found.get("status") == bad:
+        condition = find(conditions, type_)
+        if condition.get("status") == bad:
             # A condition's message may be cut, and an older operator writes only that.
             whole = status.get("warnings") if type_ == reasons.TRAINING_WARNING else None
-            yield from map(_printable, whole.values() if whole else found["message"].splitlines())
+            yield from map(_printable, whole.values() if whole else condition["message"].splitlines())
     server = find(conditions, reasons.SERVER_READY)
     # A Complete job's server only hands out the model, so its troubles say nothing about the result.
     if server.get("status") == "False" and server["reason"] not in ORDINARY and job_state(job) != reasons.COMPLETE:

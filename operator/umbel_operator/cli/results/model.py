@@ -261,8 +261,8 @@ def logs(
     """Print the log of the server of JOB, from all its starts, also after its pod is gone."""
 
     async def work(kube: Kube) -> bytes:
-        found = await readable(kube, namespace or kube.access.namespace, job, uid, pod_labels)
-        return await volumes.read_files(kube, found, image or found.image, *kept_log.parts(f"job/{kept_log.SERVER}"))
+        volume = await readable(kube, namespace or kube.access.namespace, job, uid, pod_labels)
+        return await volumes.read_files(kube, volume, image or volume.image, *kept_log.parts(f"job/{kept_log.SERVER}"))
 
     text = with_hub(kubeconfig, context, work)
     if not text:
@@ -284,18 +284,18 @@ async def readable(
     Raises:
         CliError: If the job's volume cannot be found.
     """
-    found = await volume_of(kube, namespace, job, uid)
+    volume = await volume_of(kube, namespace, job, uid)
     began = time.monotonic()
-    has_told = False
-    while await _being_released(kube, found) and (waited := time.monotonic() - began) < RELEASE_SECONDS:
-        if waited >= USUAL_RELEASE_SECONDS and not has_told:
+    has_notified = False
+    while await _being_released(kube, volume) and (waited := time.monotonic() - began) < RELEASE_SECONDS:
+        if waited >= USUAL_RELEASE_SECONDS and not has_notified:
             click.echo(f"{job}: has ended; waiting until its server has told the silos", err=True)
-            has_told = True
+            has_notified = True
         await asyncio.sleep(POLL_SECONDS)
-        found = await volume_of(kube, namespace, job, found.uid)
+        volume = await volume_of(kube, namespace, job, volume.uid)
     if not pod_labels:
-        return found
-    return replace(found, pod={**found.pod, "labels": {**found.pod.get("labels", {}), **pod_labels}})
+        return volume
+    return replace(volume, pod={**volume.pod, "labels": {**volume.pod.get("labels", {}), **pod_labels}})
 
 
 async def _being_released(kube: Kube, volume: volumes.ModelVolume) -> bool:
@@ -335,15 +335,15 @@ def rm(job: str, uid: str | None, namespace: str | None, kubeconfig: Path | None
         uid = _ask_which_volume(matches)
 
     async def work(kube: Kube) -> str:
-        found = await volume_of(kube, namespace or kube.access.namespace, job, uid)
-        live = await job_of(kube, found)
+        volume = await volume_of(kube, namespace or kube.access.namespace, job, uid)
+        live = await job_of(kube, volume)
         if live is not None and not has_ended(live):
             raise CliError(f"{job}: has not ended; delete it first, or wait")
-        for other in await _unless_forbidden(kube.list(FEDERATED_JOB, found.namespace)):
-            if _still_needs(other, found):
+        for other in await _unless_forbidden(kube.list(FEDERATED_JOB, volume.namespace)):
+            if _still_needs(other, volume):
                 words = f"job {other['metadata']['name']} continues it and has no round yet; wait, or delete that job"
                 raise CliError(f"{job}: {words}")
-        return f"{found.name}: {await _remove(kube, found)}"
+        return f"{volume.name}: {await _remove(kube, volume)}"
 
     click.echo(with_hub(kubeconfig, context, work))
 
@@ -415,15 +415,15 @@ def prune(
 
 
 async def _plan_pruning(kube: Kube, namespace: str, job: str | None, scope: PruneScope) -> list[PlannedVolume]:
-    found = await volumes.find(kube, namespace, job)
-    if job and not found:
+    candidates = await volumes.find(kube, namespace, job)
+    if job and not candidates:
         click.echo(f"{job}: no model volume in namespace {namespace}; `umbel model list -A` lists all", err=True)
     try:
         jobs = await kube.list(FEDERATED_JOB, namespace)
     except ApiError as error:
         fault = f"nothing was removed, because the jobs of namespace {namespace} cannot be listed ({error})"
         raise CliError(f"{fault}; check that you have the role umbel-job-author there, and try again") from None
-    return plan_pruning(found, jobs, scope, caller=await find_caller(kube), now=kube.now())
+    return plan_pruning(candidates, jobs, scope, caller=await find_caller(kube), now=kube.now())
 
 
 def _prune_row(planned: PlannedVolume) -> list[str]:
@@ -464,17 +464,17 @@ async def volume_of(kube: Kube, namespace: str, job: str, uid: str | None) -> vo
     live = await kube.get(FEDERATED_JOB, job, namespace) if uid is None else None
     wanted = uid or (names.job_uid(live) if live is not None else "")
     every = await volumes.find(kube, namespace, job)
-    found = [volume for volume in every if volume.uid.startswith(wanted)]
-    if not found and live is not None:
+    matching = [volume for volume in every if volume.uid.startswith(wanted)]
+    if not matching and live is not None:
         others = f"; those of earlier jobs of that name: {_listed(every)}, with --uid" if every else ""
         raise CliError(f"{job}: has no model volume{'' if has_ended(live) else ' yet'}{others}")
-    if not found and every:
+    if not matching and every:
         raise CliError(f"{job}: no volume has the uid {uid}; there are {_listed(every)}")
-    if not found:
+    if not matching:
         raise CliError(f"{job}: no model volume in namespace {namespace}; `umbel model list -A` lists all")
-    if len(found) > 1:
-        raise CliError(f"{job}: several jobs had that name: {_listed(found)}; name one with --uid")
-    return found[0]
+    if len(matching) > 1:
+        raise CliError(f"{job}: several jobs had that name: {_listed(matching)}; name one with --uid")
+    return matching[0]
 
 
 def _listed(found: list[volumes.ModelVolume]) -> str:

@@ -140,8 +140,8 @@ class ModelVolume:
 async def find(kube: Kube, namespace: str | None, job: str | None = None) -> list[ModelVolume]:
     """Returns the model volumes in ``namespace``, or in all namespaces for None. A job's newest volume comes last."""
     selector = f"{names.COMPONENT}=model" + (f",{names.JOB}={job}" if job else "")
-    found = [_volume(item) for item in await kube.list(PVC, namespace, selector=selector)]
-    return sorted(found, key=lambda volume: (volume.namespace, volume.job, volume.created, volume.finished))
+    volumes = [_volume(item) for item in await kube.list(PVC, namespace, selector=selector)]
+    return sorted(volumes, key=lambda volume: (volume.namespace, volume.job, volume.created, volume.finished))
 
 
 def _volume(item: dict[str, Any]) -> ModelVolume:

@@ -192,10 +192,10 @@ class HubCA:
         yet."""
         try:
             have = x509.load_pem_x509_certificate(certificate.encode())
-            asked = x509.load_pem_x509_csr(request.encode())
+            signing_request = x509.load_pem_x509_csr(request.encode())
         except ValueError:
             return False
-        same_key = _public_pem(have.public_key()) == _public_pem(asked.public_key())
+        same_key = _public_pem(have.public_key()) == _public_pem(signing_request.public_key())
         return same_key and have.issuer == self._ca.certificate.subject and now < _renew_at_or_now(certificate.encode())
 
     def context(self, now: float) -> ssl.SSLContext:

@@ -29,13 +29,16 @@ async def count_as_applied(kube: Kube, kind: Kind, name: str, namespace: str, ma
 def with_one_apply(owners: Sequence[Object], manager: str) -> list[Object] | None:
     """Returns the owners of an object's fields, with all that ``manager`` has written as one apply. Returns None if
     there is nothing to change."""
-    own = [owner for owner in owners if owner["manager"] == manager and not owner.get("subresource")]
-    if all(owner["operation"] == "Apply" for owner in own):
+    manager_entries = [owner for owner in owners if owner["manager"] == manager and not owner.get("subresource")]
+    if all(owner["operation"] == "Apply" for owner in manager_entries):
         return None
     fields: dict[str, Any] = {}
-    for owner in own:
+    for owner in manager_entries:
         fields = _merge_field_trees(fields, owner["fieldsV1"])
-    return [*(owner for owner in owners if owner not in own), {**own[-1], "operation": "Apply", "fieldsV1": fields}]
+    return [
+        *(owner for owner in owners if owner not in manager_entries),
+        {**manager_entries[-1], "operation": "Apply", "fieldsV1": fields},
+    ]
 
 
 def _merge_field_trees(one: dict[str, Any], other: dict[str, Any]) -> dict[str, Any]:

@@ -184,13 +184,13 @@ class PlanExecutor:
         """Frees the name of a FederatedClient that could not be written. If the name belongs to a client of this very
         job, returns that client's uid. If an earlier job has left the client behind, deletes it."""
         meta = wanted["metadata"]
-        found = await self._kube.get(FEDERATED_CLIENT, meta["name"], meta["namespace"])
-        if found is None:
+        existing = await self._kube.get(FEDERATED_CLIENT, meta["name"], meta["namespace"])
+        if existing is None:
             return None
-        uid = str(found["metadata"]["uid"])
-        if found["spec"]["job"]["uid"] == names.job_uid(job):
+        uid = str(existing["metadata"]["uid"])
+        if existing["spec"]["job"]["uid"] == names.job_uid(job):
             return uid
-        if occupant({**found, "kind": FEDERATED_CLIENT.kind}, job).owner != "Foreign":
+        if occupant({**existing, "kind": FEDERATED_CLIENT.kind}, job).owner != "Foreign":
             await self._kube.delete(FEDERATED_CLIENT, meta["name"], meta["namespace"], uid=uid)
         return None
 

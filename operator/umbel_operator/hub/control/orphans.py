@@ -43,11 +43,11 @@ async def sweep(kube: Kube, clients: ClientIndex, living: Collection[str]) -> No
         there = {names.job_uid(job) for job in await kube.list(FEDERATED_JOB)}
     for uid in sorted(suspects - there):
         for namespace, name in sorted(clients.of(uid)):
-            found = await kube.get(FEDERATED_CLIENT, name, namespace)
-            if found is None or (found["metadata"].get("labels") or {}).get(names.JOB_UID) != uid:
+            live = await kube.get(FEDERATED_CLIENT, name, namespace)
+            if live is None or (live["metadata"].get("labels") or {}).get(names.JOB_UID) != uid:
                 continue  # a newer job of the same name has its own client there
             logs.info("a FederatedClient is deleted: its job does not exist any more", client=name, silo=namespace)
             try:
-                await kube.delete(FEDERATED_CLIENT, name, namespace, uid=found["metadata"]["uid"])
+                await kube.delete(FEDERATED_CLIENT, name, namespace, uid=live["metadata"]["uid"])
             except ApiError as error:  # one silo's namespace must not stop the others
                 logs.warning("a FederatedClient was not deleted", client=name, silo=namespace, error=str(error))

@@ -71,20 +71,20 @@ class ApiReader:
             self._clients(job, wanted, applied),
         )
         earlier = await self._earlier(job) if stale.objects else (before.earlier_job, before.earlier_volume)
-        (objects, occupants), (pod, lost, refused), gateway, node_addresses, found = read
+        (objects, occupants), (pod, lost, refused), gateway, node_addresses, fresh_clients = read
         clients = before.clients
         if stale.clients is None:
-            clients = found
+            clients = fresh_clients
         elif wanted:
             read_again = {name for _, name in wanted}
-            clients = {**{name: item for name, item in clients.items() if name not in read_again}, **found}
+            clients = {**{name: item for name, item in clients.items() if name not in read_again}, **fresh_clients}
         return Observed(
-            objects,
-            pod,
-            lost,
-            gateway,
-            route,
-            clients,
+            objects=objects,
+            pod=pod,
+            pod_node_lost=lost,
+            gateway=gateway,
+            route_version=route,
+            clients=clients,
             addresses=node_addresses,
             occupants=occupants,
             pod_refused=refused,
@@ -116,12 +116,12 @@ class ApiReader:
             transport = second_transport(job)
             if transport:
                 wanted.append((route, names.second_route(meta["name"], transport)))
-        reads = (self._found(kind, name, meta["namespace"]) for kind, name in wanted)
+        reads = (self._get(kind, name, meta["namespace"]) for kind, name in wanted)
         found = [item for item in await asyncio.gather(*reads) if item is not None]
-        own: dict[Key, Object] = {
+        owned: dict[Key, Object] = {
             key(item): trimmed(item, key(item) not in applied) for item in found if belongs(item, names.job_uid(job))
         }
-        return own, {key(item): occupant(item, job) for item in found if key(item) not in own}
+        return owned, {key(item): occupant(item, job) for item in found if key(item) not in owned}
 
     async def _earlier(self, job: Object) -> tuple[Object | None, bool]:
         """Returns the job that this one continues, unless it is recorded, and whether its model volume exists."""
@@ -137,7 +137,7 @@ class ApiReader:
             uid = names.job_uid(found)
         else:
             return None, False
-        volume = await self._own(PVC, names.model_volume(name, uid), namespace, uid)
+        volume = await self._get_owned(PVC, names.model_volume(name, uid), namespace, uid)
         return found, volume is not None and "deletionTimestamp" not in volume["metadata"]
 
     async def _job(self, name: str, namespace: str) -> Object | None:
@@ -148,25 +148,25 @@ class ApiReader:
 
     async def _clients(self, job: Object, wanted: Iterable[ClientName], applied: Container[Key]) -> dict[str, Object]:
         uid = names.job_uid(job)
-        own = (self._own(FEDERATED_CLIENT, name, namespace, uid) for namespace, name in wanted)
-        found = [item for item in await asyncio.gather(*own) if item is not None]
+        reads = (self._get_owned(FEDERATED_CLIENT, name, namespace, uid) for namespace, name in wanted)
+        found = [item for item in await asyncio.gather(*reads) if item is not None]
         return {item["metadata"]["name"]: trimmed(item, key(item) not in applied) for item in found}
 
-    async def _own(self, kind: Kind, name: str, namespace: str, uid: str) -> Object | None:
+    async def _get_owned(self, kind: Kind, name: str, namespace: str, uid: str) -> Object | None:
         """Returns None if the object does not exist or does not belong to this job."""
-        found = await self._found(kind, name, namespace)
-        return found if found is not None and belongs(found, uid) else None
+        live = await self._get(kind, name, namespace)
+        return live if live is not None and belongs(live, uid) else None
 
-    async def _found(self, kind: Kind, name: str, namespace: str) -> Object | None:
-        found = await self._kube.get(kind, name, namespace)
-        return None if found is None else {**found, "apiVersion": kind.api_version, "kind": kind.kind}
+    async def _get(self, kind: Kind, name: str, namespace: str) -> Object | None:
+        live = await self._kube.get(kind, name, namespace)
+        return None if live is None else {**live, "apiVersion": kind.api_version, "kind": kind.kind}
 
     # ---- the server's pod
 
     async def _pod(self, job: Object) -> tuple[Object | None, float | None, str]:
         """Returns the pod, since when its node does not answer, and why the API server refuses to make a pod."""
         meta = job["metadata"]
-        pod = await self._own(POD, f"{names.server(meta['name'])}-0", meta["namespace"], names.job_uid(job))
+        pod = await self._get_owned(POD, f"{names.server(meta['name'])}-0", meta["namespace"], names.job_uid(job))
         if pod is None:
             return None, None, await self._pod_refusal(job)
         return trimmed(pod), await self._node_lost(pod), ""
@@ -179,12 +179,12 @@ class ApiReader:
         about = {"involvedObject.kind": "StatefulSet", "involvedObject.name": names.server(meta["name"])}
         wanted = ",".join(f"{field}={value}" for field, value in {**about, "reason": "FailedCreate"}.items())
         try:
-            found = await self._kube.request("GET", EVENT.path(meta["namespace"]), params={"fieldSelector": wanted})
+            response = await self._kube.request("GET", EVENT.path(meta["namespace"]), params={"fieldSelector": wanted})
         except ApiError as error:
             if error.status != 403:
                 raise
             return ""  # a chart of an earlier version does not let the operator read Events
-        events = [event for event in found["items"] if _event_time(event) >= meta.get("creationTimestamp", "")]
+        events = [event for event in response["items"] if _event_time(event) >= meta.get("creationTimestamp", "")]
         last = max(events, key=_event_time, default={"message": ""})
         return str(last["message"]).rpartition(" error: ")[2]
 

@@ -49,7 +49,7 @@ def federated_client(
         inside: The address at which the entrance reaches the job's server.
         annotations: The FederatedJob's annotations.
     """
-    said = annotations or {}
+    given = annotations or {}
     # The models do not validate here. The API server does, and its refusal is reported for this silo alone.
     server = ServerModel.model_construct(url=url, name=server_name(job.name, job.namespace)) if url else None
     earlier = EarlierJobModel.model_construct(name=continues["name"], uid=continues["uid"]) if continues else None
@@ -69,9 +69,9 @@ def federated_client(
             terms=terms,
             preflight=preflight,
             continues=earlier,
-            submitter=said.get(names.SUBMITTER, "")[:SUBMITTER_CHARACTERS] if settings.submitters_checked else "",
-            purpose=_shortened(said.get(names.PURPOSE, ""), PURPOSE_CHARACTERS),
-            contact=_shortened(said.get(names.CONTACT, ""), CONTACT_CHARACTERS),
+            submitter=given.get(names.SUBMITTER, "")[:SUBMITTER_CHARACTERS] if settings.submitters_checked else "",
+            purpose=_shortened(given.get(names.PURPOSE, ""), PURPOSE_CHARACTERS),
+            contact=_shortened(given.get(names.CONTACT, ""), CONTACT_CHARACTERS),
             server=server,
             certificate=certificate,
         ),

@@ -62,12 +62,12 @@ def earlier_stateful_sets(made: Object, manifest: FederatedJob) -> list[Object]:
     that also without defaults for the resources that a job leaves open."""
     probe = {"httpGet": {"path": "/healthz", "port": PLAIN}, "periodSeconds": 2, "timeoutSeconds": 5}
     probed = _with_container_fields(made, {"readinessProbe": probe})
-    said = manifest.spec.server.resources.model_dump(mode="json", exclude_defaults=True)
-    if not said:
+    declared = manifest.spec.server.resources.model_dump(mode="json", exclude_defaults=True)
+    if not declared:
         return [probed]
     resources = {
-        "requests": said.get("requests", {}),
-        "limits": {**DEFAULT_RESOURCES["limits"], **said.get("limits", {})},
+        "requests": declared.get("requests", {}),
+        "limits": {**DEFAULT_RESOURCES["limits"], **declared.get("limits", {})},
     }
     return [probed, _with_container_fields(probed, {"resources": resources})]
 

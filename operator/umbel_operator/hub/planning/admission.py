@@ -77,7 +77,9 @@ def admission(
         turn = Turn(replace(request, trains=True), "Admitted") if holds_silos else None
         return JobAdmission(Condition(reasons.ADMITTED, "True", reasons.ADMITTED), turn, True)
     certified = request.admitted or any(client["spec"].get("certificate") for client in clients.values())
-    waiting = _await_approvals(job, silos, quorum, clients, request, certified, now)
+    waiting = _await_approvals(
+        job, silos, quorum=quorum, clients=clients, request=request, certified=certified, now=now
+    )
     if waiting is not None:
         return waiting
     answers_due = None

@@ -97,7 +97,12 @@ def silo_statuses(
     """
     return [
         _silo_status(
-            p, namespace, silos.get(p.name), clients.get(p.name), write_failures.get(p.name, ""), p.name in refused
+            p,
+            namespace,
+            silo=silos.get(p.name),
+            client=clients.get(p.name),
+            trouble=write_failures.get(p.name, ""),
+            refused=p.name in refused,
         )
         for p in participants
     ]
@@ -107,7 +112,7 @@ def _silo_status(
     participant: Participant, namespace: str, silo: SiloState | None, client: Object | None, trouble: str, refused: bool
 ) -> SiloStatus:
     def excluded(reason: str, message: str, present: bool = False) -> SiloStatus:
-        return SiloStatus(participant, present, False, False, reason, message)
+        return SiloStatus(participant, present=present, member=False, ready=False, reason=reason, message=message)
 
     if silo is None:
         return excluded(reasons.NO_SUCH_SILO, "the hub has no Silo of that name")
@@ -116,7 +121,9 @@ def _silo_status(
     if silo.suspended:
         return excluded(reasons.SILO_SUSPENDED, "", present=True)
     if client is None and trouble:
-        return SiloStatus(participant, True, True, False, reasons.NOT_CREATED, trouble)
+        return SiloStatus(
+            participant, present=True, member=True, ready=False, reason=reasons.NOT_CREATED, message=trouble
+        )
     ready = find(_conditions(client), "Ready")
     accepted = find(_conditions(client), "Accepted")
     if accepted.get("status") == "False":
@@ -141,13 +148,13 @@ def _silo_status(
     known = ready.get("status") != "Unknown"
     return SiloStatus(
         participant,
-        True,
-        member,
-        is_ready,
-        reason,
-        trouble,
-        lacks if known else None,
-        Failure.read(report.get("failure")),
+        present=True,
+        member=member,
+        ready=is_ready,
+        reason=reason,
+        message=trouble,
+        lacks=lacks if known else None,
+        failure=Failure.read(report.get("failure")),
         has_model="finalModel" in report,
         has_earlier_deadline=accepted.get("reason") == EARLIER_DEADLINE,
     )
@@ -159,7 +166,9 @@ def without_old_agent(status: SiloStatus, silos: Mapping[str, SiloState], needs:
     message = agent_too_old(silo.version, needs) if silo is not None and status.present else ""
     if not message:
         return status
-    return SiloStatus(status.participant, False, False, False, reasons.VERSION_MISMATCH, message)
+    return SiloStatus(
+        status.participant, present=False, member=False, ready=False, reason=reasons.VERSION_MISMATCH, message=message
+    )
 
 
 def _conditions(client: Object | None) -> Iterable[Mapping[str, Any]]:

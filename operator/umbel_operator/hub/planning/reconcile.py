@@ -110,21 +110,34 @@ def _plan_job(obj: Object, observed: Observed, pod: PodState, settings: HubSetti
         if needs_earlier_job and not recorded_outcome(obj.get("status") or {}):
             return _plan_wait_for_earlier_job(obj, parsed, observed, now)
     except JobError as error:
-        return _plan_invalid_job(obj, observed, settings, running, str(error), now)
+        return _plan_invalid_job(obj, observed, settings, running=running, fault=str(error), now=now)
     if job is None and recorded_outcome(obj.get("status") or {}):
         return JobPlan(again=_until_expired(obj, now))
     if job is None:
         return _with_status(obj, _waiting_status(obj, parsed, reasons.TOO_FEW_SILOS, shortage, now))
     silos = _silo_statuses(job, identity, observed, settings)
-    stage = job_stage(obj, job, silos, observed, pod, now)
-    verdict = admission(obj, job, silos, observed, stage, now)
+    stage = job_stage(obj, job, silos, observed=observed, pod=pod, now=now)
+    verdict = admission(obj, job, silos, observed=observed, stage=stage, now=now)
     stage = while_waiting(stage, verdict, obj, observed)
     published = (obj.get("status") or {}).get("endpoint") or ""
     url, waiting = endpoint(job, observed, published)
     if stage.outcome is not None:
         url = url or published or None  # its load balancer has been released
     model = status.released_model(obj, job, observed.server, stage)
-    view = JobView(obj, identity, job, observed, settings, stage, silos, url, model, now, verdict, running)
+    view = JobView(
+        obj=obj,
+        identity=identity,
+        job=job,
+        observed=observed,
+        settings=settings,
+        stage=stage,
+        silos=silos,
+        url=url,
+        model=model,
+        now=now,
+        admission=verdict,
+        running=running,
+    )
     wanted = objects.wanted_objects(view)
     settled = objects.settled_objects(view, wanted)
     actions = [*objects.writes(view, [target for target in wanted if key(target) not in settled])]
@@ -154,7 +167,14 @@ def _silo_statuses(
         elif (fault := observed.request_faults.get(name)) is not None:
             write_failures[silo] = f"its certificate request is refused: {fault}"
             refused.add(silo)
-    statuses = silo_statuses(job.spec.silos, identity.namespace, observed.silos, clients, write_failures, refused)
+    statuses = silo_statuses(
+        participants=job.spec.silos,
+        namespace=identity.namespace,
+        silos=observed.silos,
+        clients=clients,
+        write_failures=write_failures,
+        refused=refused,
+    )
     needs = list_agent_needs(job)
     return [without_old_agent(silo, observed.silos, needs) for silo in statuses]
 
@@ -348,18 +368,18 @@ def _plan_server_instructions(view: JobView) -> Iterator[InstructServer]:
     spec = view.job.spec
     rounds = view.job.spec.rounds
     wanted = ServerInstructions(
-        answer["epoch"],
-        view.members,
-        rounds.total,
-        spec.active_deadline_seconds,
-        rounds.updates or usual_updates(spec, len(spec.quorum_silos)),
-        rounds.quorum or 1,
-        spec.model.output.uri,
-        frozenset(silo.participant.name for silo in view.silos if silo.member and silo.reason in reasons.QUEUED),
-        spec.settings().own,
-        pinned_keys(view),
-        starting_silos(view.job, view.silos),
-        timeouts_to_send(view),
+        epoch=answer["epoch"],
+        members=view.members,
+        total=rounds.total,
+        deadline=spec.active_deadline_seconds,
+        updates=rounds.updates or usual_updates(spec, len(spec.quorum_silos)),
+        quorum=rounds.quorum or 1,
+        output=spec.model.output.uri,
+        queued=frozenset(silo.participant.name for silo in view.silos if silo.member and silo.reason in reasons.QUEUED),
+        settings=spec.settings().own,
+        keys=pinned_keys(view),
+        starting=starting_silos(view.job, view.silos),
+        timeouts=timeouts_to_send(view),
     )
     if wanted != view.observed.instructions:
         yield InstructServer(wanted)

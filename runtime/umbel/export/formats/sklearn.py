@@ -43,7 +43,15 @@ def export_estimator(request: ExportRequest, estimator: Any) -> SavedModel:
         return saved
     content = f"the fitted values of a {type(estimator).__name__} of scikit-learn"
     packages = ["scikit-learn", *saved.packages]
-    return SavedModel(content, lines, packages, saved.warnings, ADVICE, saved.classes, predictor="model.predict")
+    return SavedModel(
+        content=content,
+        loading=lines,
+        packages=packages,
+        warnings=saved.warnings,
+        advice=ADVICE,
+        classes=saved.classes,
+        predictor="model.predict",
+    )
 
 
 def _try_lines(lines: list[str], variables: dict[str, Any], estimator: Any) -> str:

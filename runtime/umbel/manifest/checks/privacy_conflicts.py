@@ -264,8 +264,8 @@ EXCLUSIONS = (
 
 def refusals(spec: Spec) -> Iterator[Fault]:
     """Yields the first fault of each field that is incompatible with the job's protection."""
-    found: dict[str, Fault] = {}
+    faults: dict[str, Fault] = {}
     for exclusion in EXCLUSIONS:
         if exclusion.protection.holds(spec) and exclusion.setting.holds(spec):
-            found.setdefault(exclusion.field, exclusion.refusal())
-    yield from found.values()
+            faults.setdefault(exclusion.field, exclusion.refusal())
+    yield from faults.values()

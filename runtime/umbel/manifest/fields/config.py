@@ -30,8 +30,8 @@ def checked(value: Any) -> Any:
         # YAML's aliases make few bytes stand for very many values.
         words = _fault(each) if count < MAX_BYTES else ("holds too many values", "put more into the image")
         if words is not None:
-            said = {"fault": words[0], "remedy": words[1], "inside": inside}
-            raise PydanticCustomError("umbel", "{fault}; {remedy}", said)
+            error_context = {"fault": words[0], "remedy": words[1], "inside": inside}
+            raise PydanticCustomError("umbel", "{fault}; {remedy}", error_context)
     return value
 
 

@@ -207,9 +207,9 @@ class Spec(Part):
         """Returns the settings for the user's code in each silo."""
         declared = self.data.model_dump(mode="json", exclude_defaults=True) if self.data else {}
         common = merge(self.app.config, {DATA_KEY: declared}) if declared else self.app.config
-        own = {silo.name: silo.config for silo in self.silos if silo.config}
-        own |= {name: {**own.get(name, {}), ROLE_KEY: "Evaluate"} for name in sorted(self.test_silos)}
-        return Settings(common, own)
+        by_silo = {silo.name: silo.config for silo in self.silos if silo.config}
+        by_silo |= {name: {**by_silo.get(name, {}), ROLE_KEY: "Evaluate"} for name in sorted(self.test_silos)}
+        return Settings(common, by_silo)
 
     @property
     def test_silos(self) -> frozenset[str]:

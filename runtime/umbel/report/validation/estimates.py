@@ -77,15 +77,15 @@ def explain_gaps(record: Record) -> Iterator[str]:
     for variable, published in record.subgroups.items():
         if "withheld" in published:
             yield f"results by {variable} are withheld: {published['withheld']}"
-    said = set()
+    reported_reasons = set()
     for name, subgroup, result in _list_results(record):
         place = f"{name} in {subgroup}" if subgroup else name
         titles_by_reason: dict[str, list[str]] = {}
         for statistic, numbers in result.get("statistics", {}).items():
-            if "undefined" in numbers and (name, numbers["undefined"]) not in said:
+            if "undefined" in numbers and (name, numbers["undefined"]) not in reported_reasons:
                 titles_by_reason.setdefault(numbers["undefined"], []).append(TITLES[statistic])
         for reason, titles in titles_by_reason.items():
-            said.add((place, reason))
+            reported_reasons.add((place, reason))
             yield f"{place} has no {'calibration' if len(titles) == len(TITLES) else ' or '.join(titles)}: {reason}"
         if subgroup and result.get("omittedLabels"):
             yield f"{place} leaves out {result['omittedLabels']} of {result['labels']} labels"

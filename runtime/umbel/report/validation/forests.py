@@ -53,10 +53,10 @@ def _describe_heterogeneity(rows: Sequence[Estimate]) -> Iterator[str]:
     used = [row for row in rows if _standard_error(row) > 0]
     if len(used) > 1:
         errors = np.array([_standard_error(row) for row in used])
-        found = measure_heterogeneity(np.array([row.value for row in used]), errors**2)
+        heterogeneity = measure_heterogeneity(np.array([row.value for row in used]), errors**2)
         yield (
-            f"Heterogeneity, from the {len(used)} published intervals: Q = {found.q:.1f}, {len(used) - 1} df, "
-            f"I² = {found.i_squared:.0%}, tau² = {found.tau_squared:.2g}."
+            f"Heterogeneity, from the {len(used)} published intervals: Q = {heterogeneity.q:.1f}, {len(used) - 1} df, "
+            f"I² = {heterogeneity.i_squared:.0%}, tau² = {heterogeneity.tau_squared:.2g}."
         )
 
 
