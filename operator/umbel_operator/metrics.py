@@ -23,13 +23,13 @@ from prometheus_client import (
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
-from umbel.common import failure
+from umbel.common import failure, job_states
 from umbel.errors import UmbelError
 from umbel.server.curve import MOST_POINTS
 from umbel.server.telemetry.container_collector import register_resource_metrics
 
 SILO_STATES = ("Ready", "Unknown", "Invited", "Suspended")
-PHASES = ("Progressing", "Suspended", "Complete", "Failed")
+PHASES = ("Progressing", job_states.SUSPENDED, *job_states.ENDED)
 IN_LINE = ("WaitingForApproval", "WaitingForTurn")  # nothing is wrong with such a job, and nothing of it runs
 WAITING = ("Starting", "WaitingForSilos", "WaitingForEndpoint", "TooFewSilos", *IN_LINE)
 FAILURES = (

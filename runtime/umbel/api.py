@@ -13,6 +13,7 @@ from typing import Any
 from safetensors.numpy import load_file
 
 from umbel.client.loader import importing
+from umbel.common import job_states
 from umbel.common.job_folder import manifest_path
 from umbel.errors import CliError
 from umbel.export.folder import export_model
@@ -402,8 +403,8 @@ def _compared(comparing: ComparisonRunner, jobs: Mapping[str, PreparedJob], comp
             runs.append(Run(directory.facts.outcome, directory.facts.reason, directory.path))
             about = {"job": variant.name, **jobs[variant.name].point, "seed": one.seed, "outcome": runs[-1].outcome}
             rows.append(about | comparison.numbers(comparing.variants, comparing.target, one))
-    outcome = "Failed" if comparison.failures(comparing.variants) else "Complete"
-    return Comparison(outcome if complete else "Stopped", comparing.folder, rows, runs)
+    outcome = job_states.FAILED if comparison.failures(comparing.variants) else job_states.COMPLETE
+    return Comparison(outcome if complete else job_states.STOPPED, comparing.folder, rows, runs)
 
 
 def _machines(workers: int, engine: str | None) -> Machines:

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from umbel.common import job_states
 from umbel.wire import pki
 from umbel_operator.cli.silo import state
 from umbel_operator.conditions import find, is_true, seconds, timestamp
@@ -117,19 +118,19 @@ def warnings(seen: HubState) -> Iterator[str]:
 def _is_overdue(job: Object, now: float) -> bool:
     started = (job.get("status") or {}).get("startTime")
     limit = (job.get("spec") or {}).get("activeDeadlineSeconds")
-    if not started or not limit or job_state(job) in ("Complete", "Failed", "Suspended"):
+    if not started or not limit or job_state(job) in (*job_states.ENDED, job_states.SUSPENDED):
         return False
     return bool(now > seconds(started) + limit)
 
 
 def job_state(job: Object) -> str:
     conditions = (job.get("status") or {}).get("conditions")
-    ended = next((type_ for type_ in ("Complete", "Failed") if is_true(conditions, type_)), "")
+    ended = next((type_ for type_ in job_states.ENDED if is_true(conditions, type_)), "")
     return ended or str(find(conditions, "Progressing").get("reason") or "Pending")
 
 
 def _troubles(conditions: Any) -> Iterator[Any]:
-    for type_, bad in (("Failed", "True"), ("Reconciled", "False"), ("SpecAccepted", "False")):
+    for type_, bad in ((job_states.FAILED, "True"), ("Reconciled", "False"), ("SpecAccepted", "False")):
         condition = find(conditions, type_)
         if condition.get("status") == bad:
             yield condition

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from typing import Final
 
+from umbel.common import job_states
+
 # The condition types of a FederatedJob.
 PROGRESSING: Final = "Progressing"
-COMPLETE: Final = "Complete"
-FAILED: Final = "Failed"
+COMPLETE: Final = job_states.COMPLETE
+FAILED: Final = job_states.FAILED
 STALLED: Final = "Stalled"  # repeats Failed, for Helm and Flux
 ADMITTED: Final = "Admitted"
 SERVER_READY: Final = "ServerReady"

@@ -11,6 +11,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from umbel.common import job_states
+
 COUNTDOWNS = ("secondsToDeadline", "secondsToEnd")  # fields of the server's /status
 JITTER_SECONDS = 10.0  # two readings of one deadline differ by less, since a request for the status ends after 3 s
 
@@ -38,7 +40,7 @@ def update_round_times(before: RoundTimes, status: Mapping[str, Any], now: float
     released = [(entry["round"], entry["attempt"]) for entry in status.get("history", [])[-1:]]
     stage = (status.get("epoch"), *released, status.get("total"))
     to_deadline, to_end = (status.get(name) for name in COUNTDOWNS)
-    deadline = now + to_deadline if to_deadline is not None and status.get("phase") == "Training" else None
+    deadline = now + to_deadline if to_deadline is not None and status.get("phase") == job_states.TRAINING else None
     if stage == before.stage and (deadline is None or is_same_time(deadline, before.deadline)):
         return before
     return RoundTimes(deadline, None if to_end is None else now + to_end, stage)

@@ -30,7 +30,7 @@ from umbel.client.ranks.local import local_ranks
 from umbel.client.ranks.place import Place
 from umbel.client.reporting import ending
 from umbel.client.work.user_code import UserCode
-from umbel.common import exit_codes
+from umbel.common import exit_codes, job_states
 from umbel.common.failure import MEMORY, POLICY, Failure
 from umbel.common.script_command import ScriptCommand
 from umbel.errors import CliError
@@ -155,7 +155,7 @@ async def _take_part(
         if options.reports:
             job = await already_ended.ended_job(state, connect)
             if job:
-                return ending.say_ended("Complete", state, job, options.reports)
+                return ending.say_ended(job_states.COMPLETE, state, job, options.reports)
         protection = Protection(
             Path(setup.privacy) if setup.privacy else None,
             setup.silo,

@@ -13,7 +13,7 @@ from rich.table import Table
 from rich.text import Text
 
 from umbel.cli.simulate_run import interrupt_on_termination, simulate_visibly
-from umbel.common import exit_codes
+from umbel.common import exit_codes, job_states
 from umbel.manifest.stored import warn_of_changes
 from umbel.report.compare_page import PAGE
 from umbel.report.comparison import caveats, failures, gain_notes, local_note, site_table, table, warnings
@@ -23,7 +23,7 @@ from umbel.runner.progress import measured
 from umbel.runner.reporting import all_warnings
 from umbel.runner.simulated.compare_jobs import JobSource, read_baselines, read_jobs, read_target
 from umbel.runner.simulated.comparison_runner import ComparisonRunner
-from umbel.runner.simulated.simulation import STOPPED, SimulationResult
+from umbel.runner.simulated.simulation import SimulationResult
 from umbel.runner.simulated.sweep import points, read_sweep
 from umbel.simulation.executors.machines import ALONE, Machines
 from umbel.simulation.settings import SimulationPlan
@@ -55,10 +55,10 @@ def run_comparison(
         ended = simulate_visibly(
             run, plan, title, quiet=quiet, machines=machines, told=reported_faults, show_warnings=False
         )
-        if ended.outcome != "Complete":  # the warnings of complete runs follow the table
+        if ended.outcome != job_states.COMPLETE:  # the warnings of complete runs follow the table
             for warning in all_warnings(run):
                 click.echo(f"{title}: {warning}", err=True)
-        if not quiet and ended.outcome != STOPPED:
+        if not quiet and ended.outcome != job_states.STOPPED:
             metrics = "" if plan.baseline == "local" else f": {measured(ended.rounds, ended.recent)}"
             click.echo(f"{title}: {ended.outcome}{metrics}")
         return ended

@@ -11,7 +11,7 @@ import click
 
 from umbel.cli.options import OUT
 from umbel.client.ranks.place import MAX_LOCAL_RANKS
-from umbel.common import exit_codes
+from umbel.common import exit_codes, job_states
 from umbel.common.script_command import DATA
 from umbel.errors import CliError
 from umbel.report.units import short
@@ -87,7 +87,7 @@ def _dataset_path(terms: SiloTerms, data: tuple[str, ...]) -> Path | None:
 
 
 def _finish(silo: RemoteSilo, code: int) -> int:
-    if silo.outcome == "Complete":
+    if silo.outcome == job_states.COMPLETE:
         click.echo("Complete. The report is on the run's machine.")
         if silo.model.exists() and not is_placeholder_file(silo.model):
             click.echo(f"model   {short(silo.model)}")

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from umbel.common import exit_codes
+from umbel.common import exit_codes, job_states
 
 if TYPE_CHECKING:
     from umbel.job import FederatedJob
@@ -36,9 +36,9 @@ def print_result(run: RunDirectory, job: FederatedJob) -> int:
     from umbel.report.units import short
     from umbel.runner import program_results
 
-    if run.facts.outcome != "Complete":
+    if run.facts.outcome != job_states.COMPLETE:
         click.echo(": ".join(filter(None, (run.facts.outcome, run.facts.reason))), err=True)
-        return exit_codes.FAILED if run.facts.outcome == "Failed" else exit_codes.INTERRUPTED
+        return exit_codes.FAILED if run.facts.outcome == job_states.FAILED else exit_codes.INTERRUPTED
     click.echo(f"{program_results.as_text(job, program_results.read(run)).rstrip()}\n")
     click.echo(f"Complete: sums over {len(job.spec.silos)} silos")
     click.echo(f"result  {short(run.result)}")

@@ -12,7 +12,7 @@ from umbel.cli.options import OUT, Manifest
 from umbel.cli.programs import table_options
 from umbel.cli.run_console import choose_presenter, describe_run, print_outcome
 from umbel.client.ranks.place import MAX_LOCAL_RANKS
-from umbel.common import exit_codes
+from umbel.common import exit_codes, job_states
 from umbel.errors import CliError
 from umbel.job import FederatedJob, load
 from umbel.manifest.stored import warn_of_changes
@@ -179,9 +179,9 @@ def _resume(
         app = load(run.job).spec.app
         if app.program:
             _check_program(run, path, rounds)
-        if run.facts.outcome == "Complete" and load(run.job).spec.only_evaluates:
+        if run.facts.outcome == job_states.COMPLETE and load(run.job).spec.only_evaluates:
             raise CliError(f"{path} is a Complete evaluation; its results are in {run.report}")
-        if run.facts.outcome == "Complete" and rounds is None:
+        if run.facts.outcome == job_states.COMPLETE and rounds is None:
             ended = run.facts.reason in (SCRIPTS_ENDED, SOME_SCRIPTS_ENDED)
             advice = "" if ended else " (to train on, add --rounds N)"
             raise CliError(f"{path} is Complete; its model is {run.model}{advice}")
@@ -196,7 +196,7 @@ def _resume(
         loaded = option_checks.read_job(run.job)
         streams.keep_going()
         result = _supervise(run, loaded, silo, port, quiet)
-        if app.script and earlier.get("outcome") == "Complete":
+        if app.script and earlier.get("outcome") == job_states.COMPLETE:
             _check_round_added(run, loaded, result, earlier)
         return _finish(run, loaded, result)
 
@@ -212,16 +212,16 @@ def _check_round_added(run: RunDirectory, job: FederatedJob, result: RunResult, 
     """
     from umbel.runner.extending import LONGER, take_back
 
-    if result.outcome in ("Complete", "Failed") and result.status and result.status.round == earlier["committed"]:
+    if result.outcome in job_states.ENDED and result.status and result.status.round == earlier["committed"]:
         take_back(run, job, earlier)
-        why = result.reason if result.outcome == "Failed" else f"the scripts have ended; {LONGER}"
+        why = result.reason if result.outcome == job_states.FAILED else f"the scripts have ended; {LONGER}"
         raise CliError(f"--rounds: no round was added, and {short(run.path)} stays Complete: {why}")
 
 
 def _check_program(run: RunDirectory, path: Path, rounds: int | None) -> None:
     if rounds is not None:
         raise CliError(f"--rounds: {path} is the run of a program, which has no rounds; omit the option")
-    if run.facts.outcome == "Complete":
+    if run.facts.outcome == job_states.COMPLETE:
         raise CliError(f"{path} is Complete; its result is {run.result}")
 
 
@@ -262,7 +262,7 @@ def _supervise(run: RunDirectory, job: FederatedJob, debugged: str, port: int, q
 
 def _finish(run: RunDirectory, job: FederatedJob, result: RunResult) -> int:
     """Copy the model, write the report, and print the result. Returns the exit code."""
-    if result.outcome == "Stopped":
+    if result.outcome == job_states.STOPPED:
         click.echo(f"Stopped. Continue with: umbel run --resume {quoted(short(run.path))}", err=True)
         return exit_codes.INTERRUPTED
     written = write_results(run, result)

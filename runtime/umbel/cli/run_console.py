@@ -8,7 +8,7 @@ import click
 from rich.console import Console
 
 from umbel.cli.programs import print_result
-from umbel.common import exit_codes
+from umbel.common import exit_codes, job_states
 from umbel.job import FederatedJob
 from umbel.report import records
 from umbel.report.by_silo import by_silo_lines
@@ -69,7 +69,7 @@ def print_outcome(run: RunDirectory, job: FederatedJob, result: RunResult, writt
     if job.spec.app.program:
         return print_result(run, job)
     with_silos = records.read(run.history) if job.spec.results.by_silo or job.spec.test_silos else []
-    if result.outcome == "Complete":
+    if result.outcome == job_states.COMPLETE:
         click.echo(f"Complete{_final_summary(result, with_silos)}")
         if result.status is not None and result.status.reason in (STOP_CONDITION_MET, BUDGET_SPENT):
             click.echo(f"ended before round {result.status.total}, because {result.status.message}")
@@ -93,7 +93,7 @@ def print_outcome(run: RunDirectory, job: FederatedJob, result: RunResult, writt
     for line in describe_saved_files(run, job):
         click.echo(line)
     click.echo(f"report  {short(run.report)}")
-    return exit_codes.DONE if result.outcome == "Complete" else exit_codes.FAILED
+    return exit_codes.DONE if result.outcome == job_states.COMPLETE else exit_codes.FAILED
 
 
 def _final_summary(result: RunResult, with_silos: list[records.Record]) -> str:

@@ -15,7 +15,7 @@ from umbel.cli.dry_run import annotate, comment, render_plan
 from umbel.cli.programs import print_result
 from umbel.client.reporting.notices import NEW_PROCESS
 from umbel.client.scripts.process import LOG
-from umbel.common import exit_codes
+from umbel.common import exit_codes, job_states
 from umbel.errors import CliError
 from umbel.job import load, resolve
 from umbel.manifest.checks.defaults import describe_defaults
@@ -50,7 +50,11 @@ from umbel.runner.simulated.simulation_checks import check_plan
 from umbel.simulation.executors.machines import ALONE, Machines
 from umbel.simulation.settings import SimulationPlan, prepare, read
 
-EXIT_CODES = {"Complete": exit_codes.DONE, "Failed": exit_codes.FAILED, "Stopped": exit_codes.INTERRUPTED}
+EXIT_CODES = {
+    job_states.COMPLETE: exit_codes.DONE,
+    job_states.FAILED: exit_codes.FAILED,
+    job_states.STOPPED: exit_codes.INTERRUPTED,
+}
 
 
 def run_simulation(
@@ -186,7 +190,7 @@ def _presenter(job: str, quiet: bool) -> Presenter:
 
 
 def _print_result(run: RunDirectory, plan: SimulationPlan, ended: SimulationResult) -> None:
-    if ended.outcome == "Failed":
+    if ended.outcome == job_states.FAILED:
         click.echo(f"Failed: {ended.reason}", err=True)
     else:
         click.echo(f"{ended.outcome}: {measured(ended.rounds, ended.recent)}")
@@ -212,5 +216,5 @@ def _print_result(run: RunDirectory, plan: SimulationPlan, ended: SimulationResu
     for line in describe_simulated_files(run, plan.job):
         click.echo(line)
     click.echo(f"report  {short(run.report)}")
-    if ended.outcome == "Stopped":
+    if ended.outcome == job_states.STOPPED:
         click.echo(f"Continue with: umbel simulate --resume {quoted(short(run.path))}", err=True)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
+from umbel.common import job_states
 from umbel.conformance.scenario import ACCEPTED, GRACE_SECONDS, ClientFault, NotImplementedByClient, Scenario
 from umbel.rounds.reasons import TOO_MANY_ABANDONED
 from umbel.server import messages
@@ -151,7 +152,7 @@ async def finishes(scenario: Scenario) -> None:
 async def ends(scenario: Scenario) -> None:
     """ends without a model if the job has Failed"""
     session = await scenario.join()
-    session.send(messages.finished("Failed", TOO_MANY_ABANDONED, version=0, digest=""))
+    session.send(messages.finished(job_states.FAILED, TOO_MANY_ABANDONED, version=0, digest=""))
     session.end()
     await _exit_code(scenario)
     if scenario.server.fetches:

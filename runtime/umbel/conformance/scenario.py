@@ -13,6 +13,7 @@ from numpy.typing import NDArray
 
 from umbel.aggregation.checks import examine
 from umbel.aggregation.strategy import Strategy
+from umbel.common import job_states
 from umbel.conformance.played_server import PlayedServer, PlayedSession, ReceivedUpdate
 from umbel.errors import UmbelError
 from umbel.job import FederatedJob
@@ -223,7 +224,9 @@ class Scenario:
         (await self.update(session, round, late=late)).answer.set_result(ACCEPTED)
 
     def finished(self) -> pb.ServerMessage:
-        return messages.finished("Complete", ALL_ROUNDS_COMMITTED, version=1, digest=self.server.model.digest.hex())
+        return messages.finished(
+            job_states.COMPLETE, ALL_ROUNDS_COMMITTED, version=1, digest=self.server.model.digest.hex()
+        )
 
     def far_model(self, update: ReceivedUpdate) -> NDArray[np.uint8]:
         """Returns a model that is not zero, and from which a client has much to learn: the first one moved against the

@@ -15,6 +15,7 @@ from typing import Any
 from umbel.aggregation.blur import Blur
 from umbel.aggregation.gains import Gain, GainTotal, add_gains, compute_gains
 from umbel.aggregation.release import Reducer
+from umbel.common import job_states
 from umbel.common.baselines import ALONE, BEST_ALONE, INITIAL, count_needed_silos, name_gain
 from umbel.core.round_record import RoundRecord
 from umbel.job import FederatedJob
@@ -143,7 +144,7 @@ class GainKeeper:
         if not self._baselines:
             return view
         gains = self._gains
-        if view.phase == "Complete":
+        if view.phase == job_states.COMPLETE:
             if not gains or self._round != view.round:
                 gains = self._summarize({}, (), 0)
             view = replace(view, gains=gains)

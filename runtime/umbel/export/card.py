@@ -16,6 +16,7 @@ from typing import Any
 
 import yaml
 
+from umbel.common import job_states
 from umbel.export.messages import ExportError, SavedModel
 from umbel.export.source import Source
 from umbel.manifest.merging import DATA_KEY, ROLE_KEY
@@ -158,7 +159,7 @@ def _describe_training(record: Record) -> Iterator[str]:
     yield f"This is the model after round {record.get('restoredRound', record['round'])} of {_describe_origin(record)}."
     if "restoredRound" in record:
         yield f"The job has gone back to it in its closing round, round {record['round']}."
-    if record["outcome"] != "Complete":
+    if record["outcome"] != job_states.COMPLETE:
         yield "The job was not complete."
     is_personal = bool(record["manifest"]["spec"]["model"]["localParameters"] or record["personalModels"])
     yield ""

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from umbel.common import job_states
 from umbel.common.job_code import digest_of, job_folder
 from umbel.common.job_folder import manifest_path
 from umbel.export.messages import ExportError
@@ -68,7 +69,7 @@ class Source:
     def list_warnings(self) -> list[str]:
         record = self.record or {}
         warnings = [] if self.record else [NO_RECORD.format(locate_record(self.model).name)]
-        if record.get("outcome") in ("Failed", "Stopped"):
+        if record.get("outcome") in (job_states.FAILED, job_states.STOPPED):
             warnings.append(f"the job is {record['outcome']}, and this is its model after round {record['round']}")
         if record.get("madeBy") == TRIAL:
             warnings.append("one silo has trained this model alone, in a trial; the card has that silo's own metrics")

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from umbel.common import job_states
 from umbel.provenance.origin import HUB, SIMULATION, Origin
 from umbel.provenance.record_file import FORMAT, Record
 from umbel.provenance.redaction import narrow_to_silo
@@ -177,7 +178,7 @@ def _find_obstacles(origin: Origin, committed: Sequence[Attempt], round: int) ->
         yield "a silo's number of examples has changed during the job"
     if origin.script_resumed:
         yield "a script has resumed from a checkpoint"
-    elif "script" in spec["app"] and origin.outcome != "Complete":
+    elif "script" in spec["app"] and origin.outcome != job_states.COMPLETE:
         yield "only a Complete job says whether a script has resumed from a checkpoint"
     if "continueFrom" in spec:
         yield "its first rounds are those of another job, whose settings are not in this record"

@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from umbel.common import job_states
 from umbel.common.silo_rows import ASK_FOR_LOG, SiloRow, warnings
 from umbel.core.round_record import PHASES
 from umbel.provenance.record_file import Record as ModelRecord
@@ -103,7 +104,7 @@ def render(report: Report, *, only_results: bool = False) -> str:
             _settings(report.settings),
             *([record_section(report.model_record)] if report.has_model else []),
         ]
-    kind = {"Complete": "good", "Failed": "bad"}.get(report.outcome, "open")
+    kind = {job_states.COMPLETE: "good", job_states.FAILED: "bad"}.get(report.outcome, "open")
     footer = FOOTER if any(record.by_silo for record in evaluations) else AGGREGATES_ONLY
     return page(
         report.job, header(report.job, report.outcome or "Not ended", kind, _subtitle(report)), sections, footer
@@ -121,7 +122,7 @@ def _subtitle(report: Report) -> str:
     name, _, message = report.reason.partition(": ")
     if not name.isalpha():
         return _sentence(report.reason)
-    if report.outcome == "Complete" and name in ENDINGS:
+    if report.outcome == job_states.COMPLETE and name in ENDINGS:
         rounds = in_rounds(max((record.round for record in report.records if record.committed), default=0))
         ending = ENDINGS[name].format(rounds) if report.total else "The model was evaluated, and not trained."
         return f"{ending} {_sentence(message)}".strip()

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from umbel.common import job_states
 from umbel.rounds import actions as do
 from umbel.rounds import budget, judging, reasons, scripts, transitions
 from umbel.rounds import events as ev
@@ -62,7 +63,7 @@ def handle(state: State, event: ev.Event) -> None:
         case ev.Evaluated():
             _on_evaluated(state, event)
         case ev.CannotContinue():
-            state.end = state.end or do.Finish("Failed", event.reason, event.message)
+            state.end = state.end or do.Finish(job_states.FAILED, event.reason, event.message)
         case ev.SettingsEdited() | ev.Suspended() | ev.Resumed():
             _apply_edit(state, event)
         case ev.Tick():
@@ -304,7 +305,7 @@ def _on_commit_failed(state: State, event: ev.CommitFailed) -> None:
     transitions.abandon(state, attempt, reason, state.outcomes, counted=True)
     if diverged:
         message = f"the model of round {attempt.round} has values that are not finite"
-        state.end = do.Finish("Failed", reasons.DIVERGED, message)
+        state.end = do.Finish(job_states.FAILED, reasons.DIVERGED, message)
 
 
 def _on_evaluated(state: State, event: ev.Evaluated) -> None:

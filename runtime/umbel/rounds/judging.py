@@ -8,6 +8,7 @@ from __future__ import annotations
 import math
 from typing import NamedTuple
 
+from umbel.common import job_states
 from umbel.manifest.fields.rounds import LOSS
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
@@ -47,7 +48,7 @@ def conclude(state: State, evaluation: EvaluationAttempt, event: ev.Evaluated) -
     only_evaluates = not state.settings.total and not state.saved.committed  # a total of 0 also ends a training
     if only_evaluates and not evaluation.counted and not evaluation.tested:
         state.saved.evaluated = -1  # nothing was released, so a resumed job tries again
-        return do.Finish("Failed", reasons.NOTHING_EVALUATED, _explain_no_evaluation(state, evaluation))
+        return do.Finish(job_states.FAILED, reasons.NOTHING_EVALUATED, _explain_no_evaluation(state, evaluation))
     if state.job.spec.only_evaluates:
         state.saved.unevaluated_silos = len(evaluation.test_silos - evaluation.tested)
     spec = state.job.spec
@@ -65,7 +66,7 @@ def conclude(state: State, evaluation: EvaluationAttempt, event: ev.Evaluated) -
         stopping.note_loss(event.round, event.metrics.get(LOSS, math.inf), event.noise.get(LOSS, 0.0))
     stopping.observe(state.job, event.metrics, event.infinite)
     if stopping.diverged:
-        return do.Finish("Failed", reasons.DIVERGED, stopping.divergence)
+        return do.Finish(job_states.FAILED, reasons.DIVERGED, stopping.divergence)
     met = stopping.describe_met_condition(state.job, event.metrics)
     # The target may be met only because the silo with the hardest data is missing. So the job goes on until every
     # silo has been in one of the evaluations in a row that met it, or the reference set has confirmed it often enough.
@@ -75,7 +76,7 @@ def conclude(state: State, evaluation: EvaluationAttempt, event: ev.Evaluated) -
         stopping.confirmed = stopping.confirmed + 1 if steady else 0
         if len(state.at_target) < state.membership.expected_evaluators() and stopping.confirmed < CONFIRMATIONS:
             return None
-    return do.Finish("Complete", reasons.STOP_CONDITION_MET, met) if met else None
+    return do.Finish(job_states.COMPLETE, reasons.STOP_CONDITION_MET, met) if met else None
 
 
 def _note_unreported(state: State, evaluation: EvaluationAttempt, event: ev.Evaluated) -> None:
@@ -99,7 +100,7 @@ def _conclude_initial(state: State, evaluation: EvaluationAttempt, event: ev.Eva
         needs = "a script needs `attach` and a validation" if state.settings.has_script else "see their logs"
         fault = f"none of {unable} silos can evaluate the initial model ({needs})"
         message = f"spec.evaluation.initial: {fault}; correct the code, or leave this field out"
-        return do.Finish("Failed", reasons.NOTHING_EVALUATED, message)
+        return do.Finish(job_states.FAILED, reasons.NOTHING_EVALUATED, message)
     initial = InitialEvaluation.of(state.job, event)
     initial.silos = _compare_reporters(state, evaluation, initial.metric).silos.digest
     state.saved.initial = initial

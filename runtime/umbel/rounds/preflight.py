@@ -5,6 +5,7 @@ The job ends only when the other preflights have ended too, so that its author l
 
 from __future__ import annotations
 
+from umbel.common import job_states
 from umbel.rounds import actions as do
 from umbel.rounds import reasons
 from umbel.rounds.state import State
@@ -52,4 +53,6 @@ def find_failure(state: State) -> do.Finish | None:
     if not failed:
         return None
     where = f"{len(failed)} of {state.membership.member_count()} silos ({', '.join(sorted(set(failed)))})"
-    return do.Finish("Failed", reasons.PREFLIGHT_FAILED, f"the job's code cannot run in {where}; nothing was trained")
+    return do.Finish(
+        job_states.FAILED, reasons.PREFLIGHT_FAILED, f"the job's code cannot run in {where}; nothing was trained"
+    )

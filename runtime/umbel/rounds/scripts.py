@@ -20,6 +20,7 @@ from __future__ import annotations
 
 from collections import Counter
 
+from umbel.common import job_states
 from umbel.common.closing import LOST_BEST
 from umbel.rounds import actions as do
 from umbel.rounds import reasons
@@ -92,7 +93,7 @@ def describe_failure_after_loop(saved: SavedState) -> str:
 
 def defer_completion(state: State, end: do.Finish | None) -> do.Finish | None:
     """Saves a Complete for the time when the scripts have ended, and returns None. Other ends are returned as is."""
-    if end is None or end.outcome != "Complete" or not state.settings.has_script:
+    if end is None or end.outcome != job_states.COMPLETE or not state.settings.has_script:
         return end
     state.saved.ending = (end.reason, end.message)
     state.unsaved = True
@@ -127,7 +128,7 @@ def decide_end(state: State, attempt: Attempt) -> do.Finish | None:
         unfinished = silos - attempt.ended - attempt.accepted
         if unfinished and UNFINISHED not in message:
             message += f"; {unfinished} of {silos} scripts {UNFINISHED}"
-        return do.Finish("Complete", reason, message)
+        return do.Finish(job_states.COMPLETE, reason, message)
     all_ended = attempt.ended == silos
     if all_ended or saved.without_best:  # `describe_closing` then explains why the others were too few
         message = f"the scripts have ended after {saved.committed} rounds"
@@ -138,7 +139,7 @@ def decide_end(state: State, attempt: Attempt) -> do.Finish | None:
         )
     reason = reasons.SCRIPTS_ENDED if all_ended and not saved.some_ended else reasons.SOME_SCRIPTS_ENDED
     if saved.committed == saved.inherited:  # this job has trained nothing
-        return do.Finish("Failed", reason, message + (NO_NEW_ROUND if saved.inherited else ""))
-    end = do.Finish("Complete", reason, message)
+        return do.Finish(job_states.FAILED, reason, message + (NO_NEW_ROUND if saved.inherited else ""))
+    end = do.Finish(job_states.COMPLETE, reason, message)
     # Scripts that still run, as those of test silos do, first get the attempt in which they run to their ends.
     return end if all_ended and not state.membership.test_silos else defer_completion(state, end)

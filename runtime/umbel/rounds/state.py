@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 from enum import Enum
 from typing import Any
 
+from umbel.common import job_states
 from umbel.job import FederatedJob
 from umbel.manifest.fields.rounds import MAX_SILOS
 from umbel.rounds import actions as do
@@ -25,11 +26,11 @@ STARTING_SECONDS = 600.0
 class Phase(Enum):
     """The step of a round at which the engine is."""
 
-    GATHERING = "Gathering"  # no round is open; members are waited for
-    TRAINING = "Training"
-    CLOSING = "Closing"  # `Commit` was returned, and its answer is awaited
-    EVALUATING = "Evaluating"
-    RELEASING = "Releasing"  # `CloseEvaluation` was returned, and its answer is awaited
+    GATHERING = job_states.GATHERING  # no round is open; members are waited for
+    TRAINING = job_states.TRAINING
+    CLOSING = job_states.CLOSING  # `Commit` was returned, and its answer is awaited
+    EVALUATING = job_states.EVALUATING
+    RELEASING = job_states.RELEASING  # `CloseEvaluation` was returned, and its answer is awaited
 
 
 class State:

@@ -12,6 +12,7 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
 
+from umbel.common import job_states
 from umbel.common.failure import DATA, MEMORY
 from umbel.job import FederatedJob
 from umbel.manifest.fields.rounds import GATHER_SECONDS
@@ -68,7 +69,7 @@ def _step(state: State) -> bool:
 def _check_job_deadline(state: State) -> None:
     limit = state.settings.active_deadline
     if state.end is None and state.saved.active_seconds >= limit - CLOCK_ROUNDING:
-        state.end = do.Finish("Failed", reasons.DEADLINE_EXCEEDED, f"the job was active for {limit:g} s")
+        state.end = do.Finish(job_states.FAILED, reasons.DEADLINE_EXCEEDED, f"the job was active for {limit:g} s")
 
 
 def _finish_job(state: State, end: do.Finish) -> None:
@@ -76,17 +77,17 @@ def _finish_job(state: State, end: do.Finish) -> None:
     saved.outcome = end.outcome
     saved.reason = end.reason
     saved.message = end.message
-    if end.outcome == "Complete" and saved.some_ended:
+    if end.outcome == job_states.COMPLETE and saved.some_ended:
         saved.message += f"; {saved.some_ended} of them {SOME_ENDED}"
-    if end.outcome == "Complete" and 0 < saved.committed == saved.unchanged:
+    if end.outcome == job_states.COMPLETE and 0 < saved.committed == saved.unchanged:
         saved.message += f", {UNCHANGED}"
-    if end.outcome == "Complete":
+    if end.outcome == job_states.COMPLETE:
         saved.message += scripts.describe_closing(saved)
         if saved.committed:
             saved.unreported = tuple(sorted(judging.find_unpublished(state)))
-    if end.outcome == "Complete" and saved.closed_unchanged:
+    if end.outcome == job_states.COMPLETE and saved.closed_unchanged:
         saved.message += f"; {SAME_CLOSING}"
-    if end.outcome == "Complete" and saved.resumed:
+    if end.outcome == job_states.COMPLETE and saved.resumed:
         saved.message += f"; {CONTINUED if saved.inherited else RESUMED}"
     _announce_end(state)
 
@@ -129,7 +130,7 @@ def _step_gathering(state: State) -> bool:
     if budget.may_evaluate(state) and state.saved.evaluated < committed:
         return _has_gathered(state, wanted=state.membership.member_count()) and _open_evaluation(state)
     message = "the evaluation is done" if state.job.spec.only_evaluates else f"{committed} rounds committed"
-    end = do.Finish("Complete", reasons.ALL_ROUNDS_COMMITTED, message)
+    end = do.Finish(job_states.COMPLETE, reasons.ALL_ROUNDS_COMMITTED, message)
     if (committed or state.membership.test_silos) and scripts.defer_completion(state, end) is None:
         return True
     _finish_job(state, end)
@@ -146,7 +147,7 @@ def _check_test_silo_sizes(state: State) -> do.Finish | None:
     examples = members.connected()
     for silo in sorted(members.test_silos):
         if silo in examples and examples[silo] < min_examples:
-            return do.Finish("Failed", reasons.TOO_FEW_EXAMPLES, reasons.small_test_silo(silo, min_examples))
+            return do.Finish(job_states.FAILED, reasons.TOO_FEW_EXAMPLES, reasons.small_test_silo(silo, min_examples))
     return None
 
 
@@ -163,13 +164,13 @@ def _wind_up_spent_job(state: State) -> bool:
 def _end_for_spent_budget(state: State) -> do.Finish:
     done = state.saved.committed
     message = f"repeated attempts have used up the privacy budget after {done} of {state.settings.total} rounds"
-    return do.Finish("Complete" if done else "Failed", reasons.BUDGET_SPENT, message)
+    return do.Finish(job_states.COMPLETE if done else job_states.FAILED, reasons.BUDGET_SPENT, message)
 
 
 def _end_for_exhausted_pool(state: State) -> do.Finish:
     done = state.saved.committed
     message = f"the devices have reached maxParticipations after {done} of {state.settings.total} rounds"
-    return do.Finish("Complete" if done else "Failed", reasons.BUDGET_SPENT, message)
+    return do.Finish(job_states.COMPLETE if done else job_states.FAILED, reasons.BUDGET_SPENT, message)
 
 
 def _has_gathered(state: State, *, wanted: int) -> bool:
@@ -407,7 +408,7 @@ def abandon(state: State, attempt: Attempt, reason: str, outcomes: do.RoundOutco
         causes = failure_causes(state.job, attempt, outcomes)
         if causes:
             message += f" ({causes})"
-        state.end = do.Finish("Failed", reasons.TOO_MANY_ABANDONED, message)
+        state.end = do.Finish(job_states.FAILED, reasons.TOO_MANY_ABANDONED, message)
 
 
 # ---- after a commit

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from umbel.common import job_states
 from umbel.privacy.noise import MAX_PARTICIPATIONS
 from umbel.rounds import preflight, reasons, transitions
 from umbel.rounds.state import Phase, State
@@ -150,7 +151,12 @@ def _lacks_unspent_devices(state: State) -> bool:
     if state.settings.max_participations and state.saved.reason == reasons.BUDGET_SPENT:
         return True
     spent = state.membership.spent_count()
-    if not spent or state.phase is not Phase.GATHERING or state.settings.suspended or state.saved.outcome == "Complete":
+    if (
+        not spent
+        or state.phase is not Phase.GATHERING
+        or state.settings.suspended
+        or state.saved.outcome == job_states.COMPLETE
+    ):
         return False
     available, _ = state.membership.available_totals()
     return available < state.settings.quorum <= available + spent and state.now >= transitions.gathering_ends_at(state)
@@ -159,7 +165,7 @@ def _lacks_unspent_devices(state: State) -> bool:
 def _phase(state: State) -> str:
     if state.saved.outcome:
         return state.saved.outcome
-    return "Suspended" if state.settings.suspended and state.phase is Phase.GATHERING else state.phase.value
+    return job_states.SUSPENDED if state.settings.suspended and state.phase is Phase.GATHERING else state.phase.value
 
 
 def _deadline(state: State) -> float | None:

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from umbel.aggregation.departures import explain_once
 from umbel.client.reporting import notices
+from umbel.common import job_states
 from umbel.job import FederatedJob, Privacy
 from umbel.rounds import reasons
 from umbel.rounds.saved_state import UNCHANGED, WARNINGS
@@ -104,7 +105,7 @@ class AdvisingPresenter:
 
     def _tell_warnings(self, status: Status) -> None:
         """Says a warning whenever it appears. Its numbers may change while it lasts, so only the end repeats it."""
-        has_ended = status.phase in ("Complete", "Failed")
+        has_ended = status.phase in job_states.ENDED
         self._warnings = {kind: text for kind, text in self._warnings.items() if kind in status.warnings}
         for kind, text in status.warnings.items():
             if kind not in self._warnings or (has_ended and self._warnings[kind] != text):
@@ -128,7 +129,7 @@ class AdvisingPresenter:
         return f"{text}: {reason}" if spare else text
 
     def _waits_long(self, status: Status) -> bool:
-        if status.phase != "Gathering" or status.reason not in (*TOLD_AT_ONCE, *TOLD_LATER):
+        if status.phase != job_states.GATHERING or status.reason not in (*TOLD_AT_ONCE, *TOLD_LATER):
             self._waiting_since = None
             return False
         if self._waiting_since is None:

@@ -15,6 +15,7 @@ from importlib import metadata
 from pathlib import Path
 from typing import Any, Self
 
+from umbel.common import job_states
 from umbel.common.files import replace
 from umbel.core.round_record import INITIAL_FILE
 from umbel.errors import CliError
@@ -74,7 +75,7 @@ class RunFacts:
         """Keeps for the report what the job's last message warns of. A failure's message is in ``reason``."""
         self.resumed = RESUMED in message
         rest = message.removesuffix(f"; {RESUMED}")
-        if outcome == "Complete" and rest.endswith(WARNINGS):
+        if outcome == job_states.COMPLETE and rest.endswith(WARNINGS):
             self.warnings.append(rest)
 
 

@@ -7,7 +7,7 @@ import sys
 from collections.abc import Iterator
 from typing import Any
 
-from umbel.common import files
+from umbel.common import files, job_states
 from umbel.errors import CliError
 from umbel.job import FederatedJob, resolve
 from umbel.manifest.preparation import with_result
@@ -116,7 +116,9 @@ def _reopen(store: CheckpointStore, job: FederatedJob) -> dict[str, Any]:
     check_compatible(job, loaded)
     saved = SavedState.from_json(loaded.state["engine"])
     total = job.spec.rounds.total
-    if saved.outcome == "Complete" and (saved.is_closed or saved.reason in (SCRIPTS_ENDED, SOME_SCRIPTS_ENDED)):
+    if saved.outcome == job_states.COMPLETE and (
+        saved.is_closed or saved.reason in (SCRIPTS_ENDED, SOME_SCRIPTS_ENDED)
+    ):
         raise CliError(f"--rounds {total}: the scripts have ended after round {saved.committed}; {LONGER}")
     if total <= saved.committed:
         fault = f"the run is at round {saved.committed} already"

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from umbel.common import files
+from umbel.common import files, job_states
 from umbel.common.baselines import TrialMetrics
 from umbel.job import FederatedJob
 from umbel.manifest.checks.defaults import describe_defaults
@@ -39,7 +39,7 @@ from umbel.runner.progress import NOTHING, Presenter
 from umbel.runner.remote import hosting
 from umbel.runner.reporting import write_report
 from umbel.runner.status import Status
-from umbel.runner.supervisor import TERMINAL, RunResult, Supervisor
+from umbel.runner.supervisor import RunResult, Supervisor
 from umbel.tensors.placeholder import is_placeholder_file
 from umbel.wire import address
 
@@ -104,7 +104,7 @@ def run_job(
             _write_privacy_files(run, job, _train_alone(run, job, presenter))
         except KeyboardInterrupt:
             presenter.close()
-            return RunResult("Stopped", "", None)
+            return RunResult(job_states.STOPPED, "", None)
     commands = _command_lines(run, job, identities, debugged)
     if run.facts.remote:
         terms = hosting.settle_terms(run, job, presenter)
@@ -187,9 +187,9 @@ def last_round(run: RunDirectory) -> tuple[int, int]:
 
 def write_results(run: RunDirectory, result: RunResult) -> RunOutputs:
     """Copies the models into the run's directory, and writes the report. A stopped run can still be resumed."""
-    stopped = result.outcome == "Stopped"
+    stopped = result.outcome == job_states.STOPPED
     if result.outcome == "Misconfigured":
-        run.facts.outcome = "Failed"
+        run.facts.outcome = job_states.FAILED
         run.facts.reason = "the server could not start; see server.log"
     elif not stopped:
         run.facts.outcome = result.outcome
@@ -198,8 +198,8 @@ def write_results(run: RunDirectory, result: RunResult) -> RunOutputs:
         run.facts.note_ending(result.outcome, result.status.message if result.status else "")
         final_rows.store(run, result.status.silos if result.status else (), result.failures)
     # Unless the server has ended the job, its last status may be older than its newest checkpoint.
-    final = result.status if result.status and result.status.phase in TERMINAL else None
-    if result.outcome == "Complete":
+    final = result.status if result.status and result.status.phase in job_states.ENDED else None
+    if result.outcome == job_states.COMPLETE:
         program_results.copy_from_server(run)
     written = RunOutputs(not run.result.exists() and _copy_model(run, final), _copy_best(run, result.status))
     run.save()  # after the copies, so that a run that is killed before them can be resumed and makes them
@@ -209,7 +209,7 @@ def write_results(run: RunDirectory, result: RunResult) -> RunOutputs:
 
 def _copy_model(run: RunDirectory, status: Status | None) -> bool:
     """Copies the final model to DIR/model.safetensors. Returns False if no round was committed."""
-    if run.facts.outcome != "Complete" and not any(record.committed for record in records.read(run.history)):
+    if run.facts.outcome != job_states.COMPLETE and not any(record.committed for record in records.read(run.history)):
         return False
     reported_model = [Path(status.model)] if status and status.model else []
     candidates = [path for path in [*reported_model, *run.checkpoints()] if path.is_file()]

@@ -14,6 +14,7 @@ from rich.progress_bar import ProgressBar
 from rich.table import Table
 from rich.text import Text
 
+from umbel.common import job_states
 from umbel.report.metric_notes import list_caveats
 from umbel.report.records import LOSS, Record, final, incomplete, labelled, until_restored
 from umbel.report.units import in_rounds
@@ -195,7 +196,7 @@ def _head(job: str, status: Status) -> RenderableType:
     title = Text.assemble((job, "bold"), "  ", (status.phase, "cyan"), "  ", (status.message, "dim"))
     done = max((r.round for r in status.history if r.committed), default=0)
     bar = Table.grid(padding=(0, 2))
-    total = status.round if status.phase == "Complete" else status.total
+    total = status.round if status.phase == job_states.COMPLETE else status.total
     bar.add_row(f"round {status.round}/{total}", ProgressBar(total=max(1, total), completed=done, width=40))
     # How many updates are in is not shown, because that would publish when the slowest silo has sent its own.
     connected = f"{status.connected}/{status.members} connected" if status.members else ""

@@ -21,7 +21,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from umbel.common import exit_codes, files
+from umbel.common import exit_codes, files, job_states
 from umbel.common.failure import Failure
 from umbel.common.processes.spawn import Spawned
 from umbel.manifest.preparation import KEPT
@@ -42,7 +42,6 @@ OVERDUE_SECONDS = 120.0  # after the job's deadline, for the server to store the
 SLOW_START_SECONDS = 60.0  # after which a message says what the run waits for
 SERVER_DONE = frozenset({exit_codes.DONE, exit_codes.FAILED})
 CLIENT_DONE = frozenset({exit_codes.DONE})
-TERMINAL = ("Complete", "Failed")  # phases
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
@@ -137,7 +136,7 @@ class Supervisor:
         clients = [asyncio.create_task(self._keep_client(name)) for name in local]
         try:
             await self._until_ended([*watchers, server, *clients])
-            if clients and self._end.result()[0] in TERMINAL and self._server_finished and self._ready.is_set():
+            if clients and self._end.result()[0] in job_states.ENDED and self._server_finished and self._ready.is_set():
                 await asyncio.wait(clients, timeout=STORE_SECONDS)
         finally:
             await self._stop([server, *clients])
@@ -169,7 +168,7 @@ class Supervisor:
         """End the run. At the second call, kill its processes."""
         if self._stopping.is_set():
             self._signal(signal.SIGKILL)
-        self._settle("Stopped")
+        self._settle(job_states.STOPPED)
 
     async def _keep_server(self) -> None:
         restarts = Restarts(SERVER_DONE)
@@ -182,13 +181,13 @@ class Supervisor:
         status_text = f"{status.reason}: {status.message}".strip(": ") if status else ""
         if isinstance(ended, WorkDone) and code == 0:
             warned = status is not None and status.reason == PROGRAM_COMPLETE
-            self._settle("Complete", status_text if warned else status.reason if status else "")
+            self._settle(job_states.COMPLETE, status_text if warned else status.reason if status else "")
         elif isinstance(ended, WorkDone):
-            self._settle("Failed", status_text or last_log_line)
+            self._settle(job_states.FAILED, status_text or last_log_line)
         elif isinstance(ended, GaveUp) and ended.misconfigured:
             self._settle("Misconfigured", last_log_line or ended.reason)
         elif isinstance(ended, GaveUp):
-            self._settle("Failed", f"ServerLost: the server {ended.reason} (see {self._run.server_log})")
+            self._settle(job_states.FAILED, f"ServerLost: the server {ended.reason} (see {self._run.server_log})")
 
     async def _keep_client(self, name: str) -> None:
         await self._ready.wait()
@@ -210,12 +209,13 @@ class Supervisor:
             self._presenter.note(f"{name} is Failed: it {self._failed[name]}{processes.see(log)}")
         if self._preflight:
             await self._after_preflight()
-        over = self._status is not None and self._status.phase in TERMINAL  # then the server has decided the outcome
+        # If the job has ended, the server has decided the outcome.
+        over = self._status is not None and self._status.phase in job_states.ENDED
         failed = {silo: why for silo, why in self._failed.items() if silo in self._counting}
         if not over:
             reason = shortfall(len(self._counting), failed, self._quorum)
             if reason:
-                self._settle("Failed", reason)
+                self._settle(job_states.FAILED, reason)
 
     async def _after_preflight(self) -> None:
         """Returns at the first new status in which the server is not about to end the job for a failed preflight."""
@@ -244,7 +244,7 @@ class Supervisor:
                 del self._awaited[name]
                 self._list_awaited()
             if name == self._commands.debugged and code == exit_codes.STOPPED:  # the user has left the debugger
-                self._settle("Stopped")
+                self._settle(job_states.STOPPED)
                 return code, None
             if self._stopping.is_set():
                 return code, None
@@ -293,9 +293,9 @@ class Supervisor:
 
         With rules of eligibility it may help, because some silos may take part only later.
         """
-        too_few = status.phase == "Gathering" and status.reason == TOO_FEW_EXAMPLES
+        too_few = status.phase == job_states.GATHERING and status.reason == TOO_FEW_EXAMPLES
         if too_few and status.connected == status.members == len(self._silos) and not self._run.facts.eligibility:
-            self._settle("Failed", f"{TOO_FEW_EXAMPLES}: {status.message}")
+            self._settle(job_states.FAILED, f"{TOO_FEW_EXAMPLES}: {status.message}")
 
     def _let_preflight_fail(self, status: Status) -> None:
         """Stops waiting for remote silos once the job cannot pass its preflight. A remote silo may try again, unless
@@ -310,10 +310,12 @@ class Supervisor:
 
     def _end_if_overdue(self) -> None:
         """A server ends the job at its deadline by itself, unless a user's strategy does not return."""
-        ended = self._status is not None and self._status.phase in TERMINAL
+        ended = self._status is not None and self._status.phase in job_states.ENDED
         if not ended and time.monotonic() - self._listens_since > self._deadline + OVERDUE_SECONDS:
             hint = f"check that the strategy's methods return (see {self._run.server_log})"
-            self._settle("Failed", f"{DEADLINE_EXCEEDED}: the server still runs after {self._deadline:g} s; {hint}")
+            self._settle(
+                job_states.FAILED, f"{DEADLINE_EXCEEDED}: the server still runs after {self._deadline:g} s; {hint}"
+            )
 
     def _server_is_ready(self, address: str) -> None:
         """Note the address for the clients. A server that is started again gets the same port."""

@@ -19,7 +19,7 @@ from dataclasses import replace
 
 from umbel import job as manifest
 from umbel.aggregation.strategy import StrategyError
-from umbel.common import exit_codes
+from umbel.common import exit_codes, job_states
 from umbel.job import JobError
 from umbel.manifest import preparation
 from umbel.server import hardening
@@ -96,7 +96,7 @@ async def _run(options: Options) -> int:
         outcome = await _serve(options, job, lock)
         if outcome is None:
             return exit_codes.STOPPED
-        return exit_codes.DONE if outcome == "Complete" else exit_codes.FAILED
+        return exit_codes.DONE if outcome == job_states.COMPLETE else exit_codes.FAILED
     except asyncio.CancelledError:
         return exit_codes.STOPPED
     finally:
@@ -113,7 +113,7 @@ async def _serve(options: Options, job: manifest.FederatedJob, lock: StateLock) 
         elif kept_result(options.state) is None:
             server = PreparationServer(options, job, lock.epoch)
             outcome = await server.serve()
-            if outcome != "Complete":
+            if outcome != job_states.COMPLETE:
                 return outcome
             options = replace(options, listen=server.listening)
             lock.advance()

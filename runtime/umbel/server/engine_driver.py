@@ -9,6 +9,7 @@ from concurrent.futures import Future
 from dataclasses import replace
 from typing import TypeVar
 
+from umbel.common import job_states
 from umbel.common.protocol_features import FREE_REPEATS
 from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import Arrival
@@ -27,7 +28,7 @@ from umbel.server.model_records import ModelRecords
 from umbel.server.served_model import ServedModel
 from umbel.server.state_saver import StateSaver
 from umbel.server.telemetry.logs import Log
-from umbel.server.telemetry.publication import TERMINAL, Publication
+from umbel.server.telemetry.publication import Publication
 from umbel.server.telemetry.silo_table import TRAINING
 from umbel.server.uploads.incoming import Uploads
 from umbel.server.worker_thread import SMALL_BYTES, WorkerThread, to_the_end
@@ -91,8 +92,8 @@ class EngineDriver:
     def view(self) -> View:
         """Returns the engine's view. It shows the end of the job only after its last round is released and saved."""
         view = self.engine.view(self.clock())
-        ended = view.phase in TERMINAL and not self.finished.is_set()
-        view = replace(view, phase="Releasing", reason=RELEASING, message="") if ended else view
+        ended = view.phase in job_states.ENDED and not self.finished.is_set()
+        view = replace(view, phase=job_states.RELEASING, reason=RELEASING, message="") if ended else view
         return self.coordinator.recorder.gains.complete_view(view)
 
     async def run(self) -> None:
@@ -293,7 +294,7 @@ class EngineDriver:
             self._log("traceback", frame=frame)
         self._log("finished", outcome=end.outcome, reason=end.reason, message=end.message)
         self._sessions.handover.patience = self.engine.patience
-        self._sessions.finish(self.farewell, has_model=end.outcome == "Complete")
+        self._sessions.finish(self.farewell, has_model=end.outcome == job_states.COMPLETE)
         self.finished.set()
 
     def farewell(self, silo: str) -> pb.ServerMessage:

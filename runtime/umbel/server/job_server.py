@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from umbel.algorithms import with_forces
-from umbel.common import cores
+from umbel.common import cores, job_states
 from umbel.common.job_code import main_digests
 from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import GlobalModel
@@ -114,7 +114,7 @@ class JobServer:
         self._records = self._model_records(model)
         self._driver = self._engine_driver(model, best, epoch)
         self._control = OperatorControl(self._driver, self._publication, self._settings, log)
-        self._ended_before = self._driver.engine.view(time.monotonic()).phase in ("Complete", "Failed")
+        self._ended_before = self._driver.engine.view(time.monotonic()).phase in job_states.ENDED
         silos.restore_final(options.state, ended=self._ended_before)
         self._service = partial(
             FederationService,
@@ -260,7 +260,7 @@ class JobServer:
             self._worker.close()
             self._checks.shutdown()
             await asyncio.to_thread(self._traces.close)
-            await asyncio.to_thread(self._trackers.finish, "Stopped")
+            await asyncio.to_thread(self._trackers.finish, job_states.STOPPED)
 
     async def _rounds(self) -> None:
         await self._driver.run()
@@ -293,7 +293,7 @@ class JobServer:
 
     async def _export(self) -> None:
         uri = self._publication.output_uri
-        if not uri or self._driver.view().phase != "Complete":
+        if not uri or self._driver.view().phase != job_states.COMPLETE:
             return
         try:
             await asyncio.to_thread(model_uri.export, self._publication.model_path, uri)
@@ -306,7 +306,7 @@ class JobServer:
         """Publishes the traffic once a minute while no round is open."""
         while True:
             await asyncio.sleep(FLUSH_SECONDS)
-            if self._driver.view().phase in ("Gathering", "Suspended", "Complete", "Failed"):
+            if self._driver.view().phase in (job_states.GATHERING, job_states.SUSPENDED, *job_states.ENDED):
                 self._publication.flush(self._uploads.bytes_held)
 
     def _stop(self, number: int, stopping: asyncio.Event) -> None:

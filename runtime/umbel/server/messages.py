@@ -9,6 +9,7 @@ from typing import Any
 from umbel.aggregation.strategy import Strategy
 from umbel.algorithms.algorithm import Algorithm
 from umbel.algorithms.qfedavg import TRAINING_LOSS
+from umbel.common import job_states
 from umbel.common.baselines import name_initial_model
 from umbel.common.protocol_features import BY_SILO, ENCRYPTED_SPOOL, EVALUATION_JOB, EXAMPLE_PRIVACY, HOLDS_UPDATES
 from umbel.core.coordinator import Coordinator
@@ -225,7 +226,7 @@ def finished(outcome: str, reason: str, version: int, digest: str) -> pb.ServerM
         finished=pb.Finished(
             outcome=outcome,
             reason=reason,
-            has_model=outcome == "Complete",
+            has_model=outcome == job_states.COMPLETE,
             model_version=version,
             model_digest=digest,
         )

@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
 
+from umbel.common import job_states
 from umbel.common.silo_rows import SiloRow
 from umbel.provenance.digest import describe_stored_tensors
 from umbel.provenance.origin import Origin, write_origin
@@ -58,7 +59,7 @@ class ModelRecords:
 
     def describe_to_silo(self, silo: str, ended: View, round: int) -> str:
         """Returns a silo's copy of the final model's record, as JSON. The devices of a pool get none."""
-        if ended.phase != "Complete" or "pool" in self._origin.manifest["spec"]:
+        if ended.phase != job_states.COMPLETE or "pool" in self._origin.manifest["spec"]:
             return ""
         if self._final is None:
             self._final = build_record(self._with_ending(ended), read_history(self._state, round), round, {})

@@ -8,6 +8,7 @@ import time
 from collections.abc import Mapping
 from typing import Any, Protocol
 
+from umbel.common import job_states
 from umbel.common.pinned_keys import PinnedKeys
 from umbel.job import Fault, JobError
 from umbel.manifest.changes import EDIT_BOUNDS
@@ -137,7 +138,7 @@ class OperatorControl:
 
     def set_output(self, uri: str) -> None:
         """Change where the final model is copied to. After the last round this has no effect."""
-        if uri != self._publication.output_uri and self._driver.view().phase not in ("Complete", "Failed"):
+        if uri != self._publication.output_uri and self._driver.view().phase not in job_states.ENDED:
             self._log("edited", what="output")
             self._publication.output_uri = uri
 

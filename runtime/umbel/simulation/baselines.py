@@ -14,6 +14,7 @@ from typing import Any
 
 from umbel.aggregation.member_dp import releaser_of
 from umbel.aggregation.release import Reducer
+from umbel.common import job_states
 from umbel.common.baselines import MetricExtremes
 from umbel.core.best import describe_if_best
 from umbel.core.round_record import RoundRecord
@@ -67,7 +68,7 @@ class Baseline(ABC):
         outcome = self.end.outcome if self.end else ""
         silos = self.trained_by
         return View(
-            phase=outcome or "Training",
+            phase=outcome or job_states.TRAINING,
             round=min(self.version + 1, total),
             attempt=1,
             total=total,
@@ -91,7 +92,7 @@ class Baseline(ABC):
             record = RoundRecord(self.version + 1, attempt=1, started=self.now, outcome="Committed", mark=self.now)
             trainers = self._train(record.round)
             if not trainers and self.trained_by:
-                self.end = do.Finish("Complete", SCRIPTS_ENDED, message="")
+                self.end = do.Finish(job_states.COMPLETE, SCRIPTS_ENDED, message="")
                 return
             self.version = record.round
             record.counts = RoundOutcomes(
@@ -108,7 +109,7 @@ class Baseline(ABC):
             yield record
             if save:
                 save(self._snapshot)
-        self.end = do.Finish("Complete", ALL_ROUNDS_COMMITTED, message="")
+        self.end = do.Finish(job_states.COMPLETE, ALL_ROUNDS_COMMITTED, message="")
 
     def _snapshot(self) -> Snapshot:
         values = {"clock": self.now, "round": self.version, "best": self.best}

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from umbel.client.environment.user_process import StartedBy
 from umbel.client.scripts.client import ScriptClient
+from umbel.common import job_states
 from umbel.core.task_batch import FailedCall, JoinedJob, Measurement, TaskBatch
 from umbel.sdk.api import DoneAfterLateReport, FailedAfterLoop, ScriptFailed, Unsupported
 from umbel.sdk.call import Call
@@ -102,7 +103,7 @@ class ScriptedSilos(OneByOne):
 
 def finish(simulator: Simulator, complain: Callable[[str], None]) -> None:
     """If the job is complete, lets its scripts run to their ends. Raises ClientError."""
-    if isinstance(simulator.clients, ScriptedSilos) and simulator.end and simulator.end.outcome == "Complete":
+    if isinstance(simulator.clients, ScriptedSilos) and simulator.end and simulator.end.outcome == job_states.COMPLETE:
         simulator.clients.finish(simulator.newest_for, complain)
 
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from umbel.common import silo_rows
+from umbel.common import job_states, silo_rows
 from umbel.common.silo_rows import SiloRow
 from umbel.core.round_record import INITIAL_FILE
 from umbel.job import FederatedJob, parse, resolve
@@ -101,15 +101,15 @@ def _intact(history: str, volume: ModelVolume) -> str:
 
 def _outcome(volume: ModelVolume, live: Object | None) -> tuple[str, str]:
     if live is None and volume.failure:
-        return "Failed", volume.failure["reason"]
+        return job_states.FAILED, volume.failure["reason"]
     if live is None:
-        return ("Complete" if volume.has_final_model else ""), ""
+        return (job_states.COMPLETE if volume.has_final_model else ""), ""
     conditions: list[Any] = (live.get("status") or {}).get("conditions") or []
-    for outcome in ("Complete", "Failed"):
+    for outcome in job_states.ENDED:
         if is_true(conditions, outcome):
             condition = find(conditions, outcome)
             message = str(condition.get("message") or condition.get("reason") or "")
-            return outcome, message if outcome == "Failed" or any(
+            return outcome, message if outcome == job_states.FAILED or any(
                 warning in message for warning in (*WARNINGS, CONTINUED)
             ) else ""
     return "", ""

@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
 
-from umbel.common import silo_rows
+from umbel.common import job_states, silo_rows
 from umbel.common.console_table import format_table
 from umbel.common.failure import bounded
 from umbel.common.silo_causes import (
@@ -100,7 +100,7 @@ def headline(job: Object, metrics: str = "") -> str:
         progress = f", {progress}" if "question" in progress else f", {progress} rounds"
     if _only_evaluates(job):
         progress = ", an evaluation" * (state not in (reasons.TRAINING, reasons.COMPLETE))
-        state = "Evaluating" if state == reasons.TRAINING else state
+        state = job_states.EVALUATING if state == reasons.TRAINING else state
     if metrics:
         progress += f", {metrics}"
     return _printable(": ".join(filter(None, [state + progress, *why])))

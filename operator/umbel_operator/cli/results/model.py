@@ -16,7 +16,7 @@ import click
 from umbel.analytics.report.export import export
 from umbel.analytics.report.training_export import export_training
 from umbel.cli.options import OUT, add_alias
-from umbel.common import kept_log
+from umbel.common import job_states, kept_log
 from umbel.errors import CliError
 from umbel.manifest.checks.programs import runs_program
 from umbel.manifest.fields.scalars import LABEL
@@ -166,7 +166,7 @@ def report(
 
 
 def _row(v: volumes.ModelVolume) -> list[object]:
-    model = (v.failure.get("round", v.round), "Failed" if v.failure else v.finished, v.digest[:19])
+    model = (v.failure.get("round", v.round), job_states.FAILED if v.failure else v.finished, v.digest[:19])
     created = f"{v.created}, being removed" if v.removing else v.created
     return [v.namespace, v.job, v.uid[:8], *map(_or_dash, model), v.name, _or_dash(created)]
 
@@ -302,9 +302,9 @@ async def _being_released(kube: Kube, volume: volumes.ModelVolume) -> bool:
     """Whether the job has ended and its server still exists."""
     conditions = _conditions(await job_of(kube, volume))
     stopped = find(conditions, "ServerReady").get("reason", "Ended") == "Ended"
-    if is_true(conditions, "Complete"):
+    if is_true(conditions, job_states.COMPLETE):
         return not (stopped and volume.has_final_model)
-    return is_true(conditions, "Failed") and not stopped
+    return is_true(conditions, job_states.FAILED) and not stopped
 
 
 async def job_of(kube: Kube, volume: volumes.ModelVolume) -> Object | None:
@@ -479,7 +479,7 @@ async def volume_of(kube: Kube, namespace: str, job: str, uid: str | None) -> vo
 
 def _listed(found: list[volumes.ModelVolume]) -> str:
     def outcome(volume: volumes.ModelVolume) -> str:
-        return "Failed" if volume.failure else "Complete" if volume.has_final_model else "not ended"
+        return job_states.FAILED if volume.failure else job_states.COMPLETE if volume.has_final_model else "not ended"
 
     return ", ".join(f"{volume.uid[:8]} (created {volume.created}, {outcome(volume)})" for volume in found)
 

@@ -12,6 +12,7 @@ from typing import Any, BinaryIO
 
 import click
 
+from umbel.common import job_states
 from umbel.errors import CliError
 from umbel.provenance import origin as origin_file
 from umbel.provenance.digest import describe_stored_tensors
@@ -222,7 +223,7 @@ def _write_record(volume: ModelVolume, about: Mapping[str, Any], model: Path) ->
 def origin_of(volume: ModelVolume, text: str | bytes) -> origin_file.Origin | None:
     """Returns the origin that the job's server has left. The operator may have failed the job without its server."""
     origin = origin_file.parse_origin(text)
-    return replace(origin, outcome="Failed") if origin is not None and volume.failure else origin
+    return replace(origin, outcome=job_states.FAILED) if origin is not None and volume.failure else origin
 
 
 async def _copy(blocks: AsyncIterator[bytes], file: BinaryIO) -> tuple[dict[str, Any], str]:

@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable
 from dataclasses import replace
 
+from umbel.common import job_states
 from umbel.rounds.reasons import WAITING_FOR_MEMBER_LIST
 from umbel_operator import logs, names
 from umbel_operator.conditions import Condition, find, merge
@@ -81,7 +82,7 @@ class JobController:
     def has_ended(self) -> bool:
         """Whether the job has ended, according to its status or to its server."""
         phase = (self.cache.server.status or {}).get("phase")
-        return phase in ("Complete", "Failed") or recorded_outcome(self.obj.get("status") or {}) is not None
+        return phase in job_states.ENDED or recorded_outcome(self.obj.get("status") or {}) is not None
 
     # ---- reading
 

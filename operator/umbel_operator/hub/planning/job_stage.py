@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Literal
 
+from umbel.common import job_states
 from umbel.common.patience import patience_seconds
 from umbel.common.silo_causes import LIFT_DENIAL
 from umbel.job import FederatedJob
@@ -33,7 +34,7 @@ APPLY_AGAIN = "a failed job stays failed, so delete it and apply it again"
 class JobOutcome:
     """The way in which a job has ended, and when."""
 
-    type: Literal["Complete", "Failed"]
+    type: job_states.JobEnd
     reason: str
     message: str
     at: float  # Unix time
@@ -91,7 +92,9 @@ def is_training(server: ServerAnswer) -> bool:
     answer = server.status
     if answer is None:
         return False
-    return answer["phase"] != "Gathering" or (answer["reason"] == WAITING_FOR_MEMBERS and bool(answer["history"]))
+    return answer["phase"] != job_states.GATHERING or (
+        answer["reason"] == WAITING_FOR_MEMBERS and bool(answer["history"])
+    )
 
 
 def _exit_code_would_be_lost(observed: Observed, pod: PodState, now: float) -> bool:
@@ -108,7 +111,7 @@ def _without_an_answer(job: FederatedJob, server: ServerAnswer, pod: PodState, n
             "the server exited with status 0 and does not answer, so this status may lack the last rounds; "
             "`umbel model get` reads the final model from the volume"
         )
-        return JobOutcome("Complete", reasons.SERVER_EXITED, message, now)
+        return JobOutcome(job_states.COMPLETE, reasons.SERVER_EXITED, message, now)
     limit = f"spec.activeDeadlineSeconds ({job.spec.active_deadline_seconds}) have passed"
     if server.status is not None:
         limit += f", and the server hangs in phase {server.status['phase']}; check the job's strategy and its volume"
@@ -116,7 +119,7 @@ def _without_an_answer(job: FederatedJob, server: ServerAnswer, pod: PodState, n
         limit += f", and the server runs but does not answer; {SILENT_CAUSES}"
     else:  # ServerReady is about to say only that the job has ended
         limit += f", and the server did not run ({pod.reason})"
-    return JobOutcome("Failed", reasons.DEADLINE_EXCEEDED, limit, now)
+    return JobOutcome(job_states.FAILED, reasons.DEADLINE_EXCEEDED, limit, now)
 
 
 def _was_paused_by_uninstall(obj: Object, observed: Observed) -> bool:
@@ -150,14 +153,19 @@ def _longest_standstill(job: FederatedJob, status: Object) -> float | None:
         return None
     # A program's question and the computing after it have a timeout each.
     steps = 2 if spec.app.program is not None else 1
-    longest = {"Training": steps * spec.rounds.timeout_seconds, "Evaluating": spec.evaluation.timeout_seconds}
-    return {**longest, "Closing": 0, "Releasing": 0}.get(status["phase"])
+    longest = {
+        job_states.TRAINING: steps * spec.rounds.timeout_seconds,
+        job_states.EVALUATING: spec.evaluation.timeout_seconds,
+        job_states.CLOSING: 0,
+        job_states.RELEASING: 0,
+    }
+    return longest.get(status["phase"])
 
 
 def recorded_outcome(status: Object) -> JobOutcome | None:
     """Returns the outcome that the job's status has already. It never changes."""
     conditions = status.get("conditions")
-    for type_ in ("Complete", "Failed"):
+    for type_ in job_states.ENDED:
         if is_true(conditions, type_):
             condition = find(conditions, type_)
             at = seconds(status.get("completionTime") or condition["lastTransitionTime"])
@@ -168,18 +176,18 @@ def recorded_outcome(status: Object) -> JobOutcome | None:
 def _find_new_outcome(obj: Object, observed: Observed, pod: PodState, now: float) -> JobOutcome | None:
     answer = observed.server.status
     if answer is not None and answer.get("uid") == names.job_uid(obj):
-        if answer["phase"] in ("Complete", "Failed"):
+        if answer["phase"] in job_states.ENDED:
             return JobOutcome(answer["phase"], answer["reason"] or answer["phase"], answer["message"], now)
         return None
     if pod.fault is not None:
-        return JobOutcome("Failed", reasons.SERVER_MISCONFIGURED, pod.fault, now)
+        return JobOutcome(job_states.FAILED, reasons.SERVER_MISCONFIGURED, pod.fault, now)
     if has_begun(obj, observed):
         return None
     others = foreign_objects(observed)
     if others is not None:
-        return JobOutcome("Failed", reasons.NAME_TAKEN, f"{others}; {APPLY_AGAIN}", now)
+        return JobOutcome(job_states.FAILED, reasons.NAME_TAKEN, f"{others}; {APPLY_AGAIN}", now)
     if observed.invalid:
-        return JobOutcome("Failed", reasons.INVALID_SPEC, f"{observed.invalid}; {APPLY_AGAIN}", now)
+        return JobOutcome(job_states.FAILED, reasons.INVALID_SPEC, f"{observed.invalid}; {APPLY_AGAIN}", now)
     return None
 
 
@@ -196,7 +204,7 @@ def _fail_denied_preparation(
     if all(silo.reason == reasons.DENIED_EARLIER for silo in silos if silo.participant.name in denied):
         what, remedy = "an earlier version of the job", f"{LIFT_DENIAL}, and then submit the job again"
     fault = f"spec.prepare: its sums need every silo that trains, but {what} was denied in {named(denied)}"
-    return JobOutcome("Failed", PREPARATION_FAILED, f"{fault}; {remedy}", now)
+    return JobOutcome(job_states.FAILED, PREPARATION_FAILED, f"{fault}; {remedy}", now)
 
 
 def has_begun(obj: Object, observed: Observed) -> bool:
@@ -222,7 +230,7 @@ def lingers(outcome: JobOutcome, obj: Object, observed: Observed, pod: PodState,
     if find((obj.get("status") or {}).get("conditions"), reasons.SERVER_READY).get("reason") == reasons.ENDED:
         return False  # it was scaled to zero, and a terminating pod may no longer show the exit that was the reason
     # Either the server or the operator may give these two reasons.
-    server_has_ended = (observed.server.status or {}).get("phase") in ("Complete", "Failed")
+    server_has_ended = (observed.server.status or {}).get("phase") in job_states.ENDED
     is_overruled = outcome.reason in (reasons.DEADLINE_EXCEEDED, PREPARATION_FAILED) and not server_has_ended
     if is_overruled or outcome.reason in ENDED_BY_OPERATOR:
         return False
@@ -232,7 +240,7 @@ def lingers(outcome: JobOutcome, obj: Object, observed: Observed, pod: PodState,
     # An older server exits instead. After a crash, the pod also shows an earlier end, which does not count.
     has_ended = pod.ended is not None and pod.ended >= int(outcome.at)
     limit = LINGER_SECONDS
-    if outcome.type == "Complete":
+    if outcome.type == job_states.COMPLETE:
         default_timeout = Rounds.model_fields["timeout_seconds"].default
         timeout = (obj["spec"].get("rounds") or {}).get("timeoutSeconds", default_timeout)
         # The server waits a tenth of the timeout for a silo that is offline, also if it is restarted meanwhile.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator, Mapping
 
+from umbel.common import job_states
 from umbel.privacy.terms import JobTerms, needs_terms
 from umbel.rounds.reasons import WAITING_FOR_LEDGERS
 from umbel_operator import names
@@ -123,7 +124,7 @@ def _outcome_annotations(view: JobView) -> Mapping[str, str]:
     model = view.model
     if outcome is None:
         return {}
-    if outcome.type == "Failed":
+    if outcome.type == job_states.FAILED:
         return {names.FAILURE: json.dumps({"reason": outcome.reason, "round": (model or {}).get("round")})}
     finished = {names.FINISHED: timestamp(outcome.at)}
     if not model:

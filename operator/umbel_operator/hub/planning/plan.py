@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import Any, Literal
 
+from umbel.common import job_states
 from umbel_operator.hub.job_queue import Turn
 from umbel_operator.hub.observed import Key, ServerInstructions
 
@@ -107,7 +108,7 @@ def objects_first(plan: JobPlan) -> JobPlan:
     follows at once and writes the status. A job that has ended keeps its whole plan, so that its outcome is
     recorded."""
     ends = any(
-        condition["type"] in ("Complete", "Failed")
+        condition["type"] in job_states.ENDED
         for action in plan.actions
         if isinstance(action, SetStatus)
         for condition in action.status.get("conditions", ())

@@ -30,6 +30,7 @@ from typing import Any
 from cryptography import x509
 
 from umbel import job as manifest
+from umbel.common import job_states
 from umbel.common.pinned_keys import NO_KEY, fingerprint
 from umbel.job import Fault, FederatedJob, JobError
 from umbel.manifest.changes import changed_settings
@@ -361,7 +362,7 @@ def _expires(obj: Object) -> float | None:
 
 def _plan_server_instructions(view: JobView) -> Iterator[InstructServer]:
     answer = view.observed.server.status
-    if answer is None or answer["phase"] in ("Complete", "Failed") or answer.get("uid") != view.identity.uid:
+    if answer is None or answer["phase"] in job_states.ENDED or answer.get("uid") != view.identity.uid:
         return
     if view.admission is not None and not view.admission.may_train:
         return  # a server opens no round before it knows its members

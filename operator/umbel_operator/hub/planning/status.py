@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Any
 
+from umbel.common import job_states
 from umbel.common.silo_causes import TAKING_SNAPSHOT
 from umbel.common.silo_rows import CONNECTED, DISCONNECTED, NONE, read_all
 from umbel.job import FederatedJob, Pool
@@ -335,7 +336,7 @@ def _describe_absence(view: JobView, answer: Mapping[str, Any]) -> str:
     """Says why the rounds of a job that has had its quorum may stand still; "" while no member is missing."""
     members = view.members
     states = [row.state for row in read_all(answer) if row.name in members]
-    if answer["phase"] == "Gathering" and any(state != CONNECTED for state in states):
+    if answer["phase"] == job_states.GATHERING and any(state != CONNECTED for state in states):
         return f"the next round is held back: {answer['message']}"
     absent = states.count(DISCONNECTED)
     if not absent or answer.get("copying"):  # silos leave with the final model while the server still uploads it

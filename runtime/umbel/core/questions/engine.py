@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
+from umbel.common import job_states
 from umbel.core.questions.answering import Answer
 from umbel.core.questions.collected_answers import CollectedAnswers
 from umbel.job import Spec
@@ -112,7 +113,7 @@ class QuestionEngine:
                 self._computing_since = now
                 self._waiting_since = now
             case ev.CannotContinue():
-                self.end("Failed", event.reason, event.message)
+                self.end(job_states.FAILED, event.reason, event.message)
 
     def _set_timeout(self, seconds: float) -> None:
         """A longer timeout extends the open question or computation. A shorter one applies from the next."""
@@ -174,7 +175,9 @@ class QuestionEngine:
         self.question.failures += 1
         times = self.question.failures
         if times >= self._rounds.max_consecutive_abandoned:
-            self.end("Failed", reasons.TOO_MANY_ABANDONED, f"{why}, {times} times in a row; a sum needs every silo")
+            self.end(
+                job_states.FAILED, reasons.TOO_MANY_ABANDONED, f"{why}, {times} times in a row; a sum needs every silo"
+            )
         self._abandon()
 
     def end(self, outcome: str, reason: str, message: str = "") -> None:
@@ -210,10 +213,10 @@ class QuestionEngine:
         timeout = f"spec.rounds.timeoutSeconds ({self._open_timeout:.0f})"
         if self.saved.active >= self._active_deadline:
             message = f"the job was active for spec.activeDeadlineSeconds ({self._active_deadline:.0f})"
-            self.end("Failed", reasons.DEADLINE_EXCEEDED, message)
+            self.end(job_states.FAILED, reasons.DEADLINE_EXCEEDED, message)
         elif question is None and now >= self._computing_since + self._open_timeout:
             message = f"the program neither asked nor ended within {timeout}; look for an endless loop, or raise it"
-            self.end("Failed", reasons.PROGRAM_FAILED, message)
+            self.end(job_states.FAILED, reasons.PROGRAM_FAILED, message)
         elif question is not None and question.deadline is not None and now >= question.deadline:
             who = f"{len(question.answers.missing) or 'some'} of {len(self.silos)} silos"
             self.fail_attempt(f"{who} did not answer {question.answers.name} within {timeout}")
@@ -251,11 +254,11 @@ class QuestionEngine:
         if self.saved.outcome:
             return self.saved.outcome, self.saved.reason, self.saved.message
         if self._suspended:
-            return "Suspended", reasons.SUSPENDED, "spec.suspend is true"
+            return job_states.SUSPENDED, reasons.SUSPENDED, "spec.suspend is true"
         if self._members is None:
-            return "Gathering", reasons.WAITING_FOR_MEMBER_LIST, "the list of members is not known yet"
+            return job_states.GATHERING, reasons.WAITING_FOR_MEMBER_LIST, "the list of members is not known yet"
         if self._connected == self.silos or (self.question is not None and self.question.deadline is not None):
-            return "Training", reasons.PROGRAM_RUNNING, self.progress[:MAX_MESSAGE]
+            return job_states.TRAINING, reasons.PROGRAM_RUNNING, self.progress[:MAX_MESSAGE]
         gathering = now < self._waiting_since + self._gather
         message = f"{len(self._connected)} of {len(self.silos)} silos are connected; a sum needs all of them"
-        return "Gathering", reasons.WAITING_FOR_MEMBERS if gathering else reasons.QUORUM_NOT_CONNECTED, message
+        return job_states.GATHERING, reasons.WAITING_FOR_MEMBERS if gathering else reasons.QUORUM_NOT_CONNECTED, message

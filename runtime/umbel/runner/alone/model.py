@@ -6,6 +6,7 @@ from importlib.metadata import version
 from pathlib import Path
 
 from umbel.client.storage.tensor_files import write_tensors
+from umbel.common import job_states
 from umbel.provenance.data_digest import DataDigest
 from umbel.provenance.digest import describe_stored_tensors
 from umbel.provenance.origin import TRIAL, Origin
@@ -29,7 +30,7 @@ def write_alone_model(path: Path, training: AloneTraining, digest: DataDigest) -
     manifest = redact_manifest(plan.job)
     for protection in ("differentialPrivacy", "secureAggregation"):  # the record must not claim what a trial lacks
         manifest["spec"]["privacy"].pop(protection, None)
-    origin = Origin("", TRIAL, [version("umbel")], manifest, outcome="Complete")
+    origin = Origin("", TRIAL, [version("umbel")], manifest, outcome=job_states.COMPLETE)
     evaluations = dict(training.evaluations)
     history = [
         {"round": number, "outcome": "Committed", "full": 1, "evaluate": evaluations.get(number)}

@@ -12,7 +12,7 @@ from collections.abc import Collection, Mapping
 from importlib import metadata
 from pathlib import Path
 
-from umbel.common import files, silo_rows
+from umbel.common import files, job_states, silo_rows
 from umbel.common.baselines import needs_trials
 from umbel.common.job_code import code_digests
 from umbel.errors import CliError
@@ -25,7 +25,6 @@ from umbel.runner.directory import RunDirectory
 from umbel.runner.progress import Presenter
 from umbel.runner.remote.bundle import RunBundle, SiloTerms, changed_files
 from umbel.runner.status import Status
-from umbel.runner.supervisor import TERMINAL
 from umbel.wire import address, pki
 
 USUAL_PORT = 8443
@@ -199,7 +198,7 @@ class InvitingPresenter:
             self._absent = []
             for terms in self._terms.values():
                 self._invite(terms)
-        if status.phase not in TERMINAL:
+        if status.phase not in job_states.ENDED:
             self._tell_failures(status)
             self._tell_who_is_absent(status)
         self._inner.show(status)

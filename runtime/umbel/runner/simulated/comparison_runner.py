@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from umbel.aggregation.gains import Gain, GainTotal, add_gains, compute_gains
+from umbel.common import job_states
 from umbel.common.baselines import ALONE, BEST_ALONE, MIN_NAMED_SILOS, name_gain
 from umbel.common.files import replace
 from umbel.errors import CliError
@@ -20,7 +21,7 @@ from umbel.report.energy import settings as energy
 from umbel.runner.directory import RunDirectory, fresh_path
 from umbel.runner.reporting import all_warnings
 from umbel.runner.simulated.compare_jobs import PreparedJob, evaluators_of
-from umbel.runner.simulated.simulation import STOPPED, SimulationResult
+from umbel.runner.simulated.simulation import SimulationResult
 from umbel.runner.simulated.simulation_checks import check_plan
 from umbel.simulation.clients import ClientError
 from umbel.simulation.scripted_silos import refuse_settings
@@ -98,11 +99,11 @@ class ComparisonRunner:
             seeks_best_round=repeatable and plan.baseline == "local",
         )
         ended = simulate(run, plan, f"{variant.name}, seed {seed}")
-        if ended.outcome == STOPPED:
+        if ended.outcome == job_states.STOPPED:
             return False
         if number == 0:
-            self._federated = ended.measured if ended.outcome == "Complete" else {}
-        failure = ended.reason if ended.outcome == "Failed" else ""
+            self._federated = ended.measured if ended.outcome == job_states.COMPLETE else {}
+        failure = ended.reason if ended.outcome == job_states.FAILED else ""
         report = run.report.relative_to(self.folder).as_posix()
         found = records.read(run.history)
         variant.runs.append(

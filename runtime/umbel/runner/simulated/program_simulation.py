@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from umbel.client.loader import LoadError, imports_from, load_app
-from umbel.common import files
+from umbel.common import files, job_states
 from umbel.core.questions.asking import reason_of
 from umbel.core.questions.in_process import Outcome, run_in_process
 from umbel.errors import CliError
@@ -54,16 +54,16 @@ def simulate_program(run: RunDirectory, job: FederatedJob, *, quiet: bool) -> No
     except LoadError as error:
         raise CliError(str(error)) from error
     except KeyboardInterrupt:
-        facts.outcome = "Stopped"
+        facts.outcome = job_states.STOPPED
     except ProgramError as error:
         explain_failure(error.__cause__, presenter.note)
-        facts.outcome = "Failed"
+        facts.outcome = job_states.FAILED
         facts.reason = f"{reason_of(error)}: {error}"
     else:
         for name, content in outcome.files.items():
             files.replace(run.path / name, content)
         files.replace(run.result, outcome.text.encode())
-        facts.outcome = "Complete"
+        facts.outcome = job_states.COMPLETE
         facts.reason = ": ".join(filter(None, (PROGRAM_COMPLETE, outcome.warning)))
     run.save()
     write_report(run)

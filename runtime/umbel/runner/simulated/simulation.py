@@ -16,7 +16,7 @@ from typing import Any, Protocol, TypeVar
 from umbel.aggregation.departures import explain_once
 from umbel.client.loader import LoadError, imports_from, load
 from umbel.client.scripts.client import ScriptClient
-from umbel.common import files
+from umbel.common import files, job_states
 from umbel.common.baselines import MetricExtremes
 from umbel.core.gain_keeper import NO_COMPARISON
 from umbel.core.round_record import RoundRecord
@@ -72,7 +72,6 @@ from umbel.tensors.placeholder import is_placeholder
 SHOW_SECONDS = 0.2  # between two updates of the progress
 RECENT_ROUNDS = 20  # in a status
 MOST_FAULTS = 5  # that are shown; the log has all
-STOPPED = "Stopped"
 
 
 class HasOutcome(Protocol):
@@ -101,7 +100,7 @@ def tracked(
     if trackers.active:
         history.reconfigure(line_buffering=True)
     trackers.start()
-    outcome = "Failed"
+    outcome = job_states.FAILED
     try:
         result = rounds(history)
         outcome = result.outcome
@@ -188,7 +187,7 @@ def simulate(
             plan = with_simulated_trials(run, plan, presenter.note)
     except KeyboardInterrupt:
         write_report(run)
-        return SimulationResult(outcome=STOPPED, reason="", rounds=0, recent=(), seconds=0.0, simulated=0.0)
+        return SimulationResult(outcome=job_states.STOPPED, reason="", rounds=0, recent=(), seconds=0.0, simulated=0.0)
     try:
         with _logged(log), imports_from(source):
             plan = prepared(plan, run.server_state, source, presenter.note)
@@ -227,19 +226,19 @@ def _train(
                 ended = replace(ended, measured=simulator.measured)
             if isinstance(simulator, Baseline):
                 ended = replace(ended, extremes=simulator.extremes)
-            if plan.by_site and ended.outcome == "Complete":
+            if plan.by_site and ended.outcome == job_states.COMPLETE:
                 ended = replace(ended, sites=at_sites(simulator, faults))
         except Exception:  # its text may quote a client's data, which a report never does
-            _conclude(run, "Failed", "an exception ended the simulation", progress)
+            _conclude(run, job_states.FAILED, "an exception ended the simulation", progress)
             raise
-    if isinstance(simulator, Simulator) and ended.outcome != STOPPED:
+    if isinstance(simulator, Simulator) and ended.outcome != job_states.STOPPED:
         simulator.silos.store_final(run.server_state, ended.outcome)
         if faults.show_warnings:
             for warning in final_rows.warnings(run):
                 faults.once(warning)
     run.facts.note_ending(ended.outcome, simulator.end.message if simulator.end else "")
-    _conclude(run, ended.outcome.replace(STOPPED, ""), ended.reason, progress)
-    if ended.outcome == "Complete":
+    _conclude(run, ended.outcome.replace(job_states.STOPPED, ""), ended.reason, progress)
+    if ended.outcome == job_states.COMPLETE:
         progress.checkpoints.remove()
     return ended
 
@@ -313,7 +312,7 @@ class _Progress:
     def write_records(self) -> None:
         rounds = {self._run.model: self._simulator.version, self._run.best: self._best.get("round", 0)}
         view = self._simulator.view()
-        is_published = view.gains and self._run.facts.outcome == "Complete"
+        is_published = view.gains and self._run.facts.outcome == job_states.COMPLETE
         origin = replace(self._origin, gains={str(view.round): list(view.gains)} if is_published else {})
         origin = replace(origin, examples_changed=EXAMPLES_CHANGED in view.warnings)
         write_model_records(self._run, rounds, origin)
@@ -346,8 +345,8 @@ class _Progress:
         end = simulator.end
         if end and end.message.endswith(WARNINGS):
             self._presenter.note(end.message)
-        outcome = end.outcome if end and not stopped else STOPPED
-        reason = f"{end.reason}: {end.message}" if end and outcome == "Failed" else end.reason if end else ""
+        outcome = end.outcome if end and not stopped else job_states.STOPPED
+        reason = f"{end.reason}: {end.message}" if end and outcome == job_states.FAILED else end.reason if end else ""
         seconds = time.monotonic() - began
         return SimulationResult(
             outcome=outcome,
@@ -365,7 +364,7 @@ class _Progress:
         simulator = self._simulator
         if is_placeholder(tensor.name for tensor in simulator.layout.tensors):
             return
-        if simulator.version or (simulator.end and simulator.end.outcome == "Complete"):
+        if simulator.version or (simulator.end and simulator.end.outcome == job_states.COMPLETE):
             self._write(self._run.model)
             self._personal.write_last(simulator)
         else:
@@ -430,7 +429,7 @@ class _Progress:
             self._run.facts.warnings.remove(warning)
         self._passing_warnings = passing
         for kind, warning in view.warnings.items():
-            if kind == SILOS_MISSING and view.phase not in ("Complete", "Failed"):
+            if kind == SILOS_MISSING and view.phase not in job_states.ENDED:
                 # Its counts change in every round, so it is shown once now, and kept only at the end.
                 if self._faults.show_warnings and not self._has_shown_missing:
                     self._presenter.note(warning)

@@ -23,7 +23,7 @@ from typing import Any
 import yaml
 from safetensors import SafetensorError, safe_open
 
-from umbel.common import files
+from umbel.common import files, job_states
 from umbel.errors import CliError, described
 from umbel.job import load
 from umbel.runner.directory import RunDirectory
@@ -47,7 +47,7 @@ def plan_to_resume(run: RunDirectory) -> SimulationPlan:
     """Returns the plan of a simulation that has not ended. Raises CliError or JobError."""
     if not run.simulation.exists():
         raise CliError(f"{run.path} is not a simulation; continue it with `umbel run --resume`")
-    if run.facts.outcome == "Complete":
+    if run.facts.outcome == job_states.COMPLETE:
         if not run.model.exists():
             raise CliError(f"{run.path} is Complete; its results are in {run.report}")
         raise CliError(f"{run.path} is Complete; its model is {run.model} (for more rounds, simulate a new total)")

@@ -12,7 +12,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from umbel.common import files
+from umbel.common import files, job_states
 from umbel.core.questions.engine import ProgramProgress
 from umbel.sdk.questions import RESULT_FILE
 from umbel.server.storage.state_lock import StateLocked
@@ -68,7 +68,7 @@ class ProgramFolder:
     def close(self, saved: ProgramProgress) -> None:
         """Records the end, and deletes what is not a result. Raises OSError."""
         self.save(saved)
-        for folder in (self.work,) if saved.outcome == "Complete" else (self.work, self.results):
+        for folder in (self.work,) if saved.outcome == job_states.COMPLETE else (self.work, self.results):
             if folder.exists():
                 shutil.rmtree(folder)
 

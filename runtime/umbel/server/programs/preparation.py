@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from umbel.common import files
+from umbel.common import files, job_states
 from umbel.common.continuing import EarlierJob
 from umbel.common.failure import Failure
 from umbel.core.questions.engine import QuestionEngine
@@ -74,17 +74,19 @@ class PreparationDriver(QuestionDriver):
     def view(self) -> View:
         view = replace(super().view(), round=0, attempt=0, total=self._rounds, invited=0, seconds_left=None)
         view = replace(view, preparing=True)
-        if view.phase in ("Training", "Releasing"):
-            return replace(view, phase="Gathering", reason=reasons.PREPARING, message="the silos run spec.prepare")
+        if view.phase in (job_states.TRAINING, job_states.RELEASING):
+            return replace(
+                view, phase=job_states.GATHERING, reason=reasons.PREPARING, message="the silos run spec.prepare"
+            )
         return view
 
     def end(self, outcome: str, reason: str, message: str = "") -> None:
-        if outcome == "Complete":
+        if outcome == job_states.COMPLETE:
             message = preparation.result_fault((self._folder.results / RESULT_FILE).read_text("utf-8"), message)
-        if outcome == "Complete" and not message:
+        if outcome == job_states.COMPLETE and not message:
             super().end(outcome, reason)
         else:
-            super().end("Failed", reasons.PREPARATION_FAILED, f"spec.prepare: {message}")
+            super().end(job_states.FAILED, reasons.PREPARATION_FAILED, f"spec.prepare: {message}")
 
 
 class PreparationSession(QuestionSession):
@@ -105,7 +107,9 @@ class PreparationSession(QuestionSession):
     def _gave_up(self, failure: Failure) -> None:
         super()._gave_up(failure)
         if not self._waits:
-            self._driver.end("Failed", "", f"{self._silo} cannot take part ({failure.reason}); its log says why")
+            self._driver.end(
+                job_states.FAILED, "", f"{self._silo} cannot take part ({failure.reason}); its log says why"
+            )
 
 
 class _Waiting:
@@ -135,7 +139,7 @@ class PreparationServer(ProgramServer):
         return ports
 
     async def _finish(self, driver: QuestionDriver) -> None:
-        if self._saved.outcome != "Complete":
+        if self._saved.outcome != job_states.COMPLETE:
             self._sessions.silos.store_final(self._state, self._saved.outcome, self._saved.reason)
             return await super()._finish(driver)
         self._folder.close(self._saved)
@@ -144,5 +148,5 @@ class PreparationServer(ProgramServer):
         self._log("prepared")
 
     async def _linger(self, engine: QuestionEngine, control: OperatorControl) -> None:
-        if self._saved.outcome != "Complete":
+        if self._saved.outcome != job_states.COMPLETE:
             await super()._linger(engine, control)

@@ -9,6 +9,7 @@ import time
 from collections.abc import Sequence
 from typing import Any
 
+from umbel.common import job_states
 from umbel.common.processes.child import FIXED_HASHES, Child, StartedProcess, start_process
 from umbel.common.processes.spawn import Command
 from umbel.errors import UmbelError
@@ -88,7 +89,9 @@ class ProgramProcess:
                     return
             how = await child.end()
             self._child = None
-        driver.end("Failed", reasons.PROGRAM_FAILED, f"the program's process died {MAX_DEATHS} times; the last {how}")
+        driver.end(
+            job_states.FAILED, reasons.PROGRAM_FAILED, f"the program's process died {MAX_DEATHS} times; the last {how}"
+        )
 
     async def _handle(self, child: Child, driver: QuestionDriver, fields: dict[str, Any], body: bytes) -> None:
         match fields["is"]:
@@ -105,9 +108,9 @@ class ProgramProcess:
             case "progress":
                 driver.engine.progress = fields["text"]
             case "complete":
-                driver.end("Complete", reasons.PROGRAM_COMPLETE, fields["text"])
+                driver.end(job_states.COMPLETE, reasons.PROGRAM_COMPLETE, fields["text"])
             case "failed":
-                driver.end("Failed", fields["reason"], fields["text"])
+                driver.end(job_states.FAILED, fields["reason"], fields["text"])
             case "disk":
                 raise OSError(fields["errno"], fields["text"], str(self._folder.work.parent))
 

@@ -9,6 +9,7 @@ from dataclasses import replace
 
 import numpy as np
 
+from umbel.common import job_states
 from umbel.common.failure import CODE, DATA, POLICY, Failure
 from umbel.core.questions.answering import QUESTION_FAILED, Answer
 from umbel.core.questions.collected_answers import CollectedAnswers
@@ -68,7 +69,7 @@ class QuestionDriver:
     def view(self) -> View:
         view = self.engine.view(time.monotonic())
         if self.engine.saved.outcome and self._farewell is None:
-            return replace(view, phase="Releasing", reason=RELEASING, message="")
+            return replace(view, phase=job_states.RELEASING, reason=RELEASING, message="")
         return view
 
     def feed(self, event: ev.Event) -> None:

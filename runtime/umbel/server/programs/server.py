@@ -11,6 +11,7 @@ from importlib.metadata import version
 from pathlib import Path
 from typing import Any
 
+from umbel.common import job_states
 from umbel.core.questions.engine import QuestionEngine
 from umbel.job import FederatedJob
 from umbel.rounds import events as ev
@@ -173,11 +174,11 @@ class ProgramServer:
         self._sessions.silos.store_final(self._options.state, saved.outcome, saved.reason)
         self._folder.close(saved)
         self._publication.flush(0)
-        if saved.outcome == "Complete":
+        if saved.outcome == job_states.COMPLETE:
             self._publication.completed(saved.answered, self._folder.results / RESULT_FILE)
         self._log("finished", outcome=saved.outcome, reason=saved.reason)
         driver.announce()
-        if saved.outcome == "Complete":
+        if saved.outcome == job_states.COMPLETE:
             uri = self._publication.output_uri
             if uri:
                 try:

@@ -8,6 +8,7 @@ from importlib.metadata import version
 from typing import Literal
 
 from umbel.aggregation import release
+from umbel.common import job_states
 from umbel.core import round_record
 from umbel.server.storage import checkpoint_store
 from umbel.wire import umbel_pb2 as pb
@@ -30,7 +31,6 @@ LABELS = frozenset(
         "python_version",
     }
 )
-PHASES = ("Gathering", "Training", "Closing", "Evaluating", "Releasing", "Suspended", "Complete", "Failed")
 RELEASED = ("train", "evaluate")
 OUTCOMES = ("full", "partial", "declined", "timed_out", "lost")
 METHODS = ("GetModel", "PutUpdate", "PutEvaluation")
@@ -79,7 +79,7 @@ METRICS: dict[str, DeclaredMetric] = {
         grpc_version=(version("grpcio"),),
         python_version=(platform.python_version(),),
     ),
-    "fl_job_status_phase": _gauge("1 for the phase that the job is in.", phase=PHASES),
+    "fl_job_status_phase": _gauge("1 for the phase that the job is in.", phase=job_states.PHASES),
     "fl_job_round": _gauge("The last committed round."),
     "fl_job_rounds_target": _gauge("spec.rounds.total."),
     "fl_privacy_epsilon": _gauge("The epsilon that the job has spent, at its delta.", when_known=True),

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from umbel.aggregation.departures import explain_once
+from umbel.common import job_states
 from umbel.core.round_record import RoundRecord
 from umbel.job import FederatedJob
 from umbel.rounds.reasons import RELEASING, UNMASKING
@@ -25,15 +26,13 @@ from umbel.server.released_rounds import ReleasedRounds, without_silos
 from umbel.server.storage.checkpoint_store import FULL, CheckpointInfo
 from umbel.server.storage.history import History
 from umbel.server.telemetry.logs import Log
-from umbel.server.telemetry.metric_names import PHASES
 from umbel.server.telemetry.metrics import ServerMetrics
 from umbel.server.telemetry.silo_table import SiloTable
 from umbel.server.telemetry.tracing import NoTraces, Traces
 from umbel.server.telemetry.traffic import Traffic
 
-TERMINAL = ("Complete", "Failed")
-UNRELEASED = ("Closing", "Evaluating", "Releasing")
-OPEN = ("Training", *UNRELEASED)
+UNRELEASED = (job_states.CLOSING, job_states.EVALUATING, job_states.RELEASING)
+OPEN = (job_states.TRAINING, *UNRELEASED)
 MISSING_SILOS = "fl_job_rounds_missing_silos_in_a_row"
 
 
@@ -218,7 +217,7 @@ class Publication:
         """Returns the JSON of ``/status``. It does not say how many silos have answered in the open round."""
         copying = self._is_copying(view)
         view = self._public_view(view)
-        if view.phase in TERMINAL:
+        if view.phase in job_states.ENDED:
             self.ended_was_read.set()
         left = view.seconds_left
         rows = self.silos.rows(view.phase, view.reason)
@@ -255,11 +254,13 @@ class Publication:
     def _public_view(self, view: View) -> View:
         """Show the job as Releasing until its model is copied, so that a reader of Complete also learns about the
         copy."""
-        return replace(view, phase="Releasing", reason=RELEASING, message="") if self._is_copying(view) else view
+        return (
+            replace(view, phase=job_states.RELEASING, reason=RELEASING, message="") if self._is_copying(view) else view
+        )
 
     def _is_copying(self, view: View) -> bool:
-        to_output = view.phase == "Complete" and bool(self.output_uri) and not self._output
-        return to_output or (self.tracking and view.phase in TERMINAL)
+        to_output = view.phase == job_states.COMPLETE and bool(self.output_uri) and not self._output
+        return to_output or (self.tracking and view.phase in job_states.ENDED)
 
     def exposition(self, view: View, silos_expire: float | None = None, server_expires: float | None = None) -> bytes:
         """Returns the text of ``/metrics``.
@@ -271,12 +272,12 @@ class Publication:
         view = self._public_view(view)
         self._metrics.set("fl_silo_certificate_earliest_expiry_timestamp_seconds", silos_expire)
         self._metrics.set("fl_server_certificate_expiry_timestamp_seconds", server_expires)
-        for phase in PHASES:
+        for phase in job_states.PHASES:
             self._metrics.set("fl_job_status_phase", float(phase == view.phase), phase=phase)
         self._metrics.set("fl_job_round", self._model.get("round", 0))
         self._metrics.set("fl_privacy_epsilon", view.epsilon)
         self._metrics.set("fl_privacy_epsilon_budget", self._privacy.get("budget"))
-        self._metrics.set("fl_job_rounds_target", view.round if view.phase == "Complete" else view.total)
+        self._metrics.set("fl_job_rounds_target", view.round if view.phase == job_states.COMPLETE else view.total)
         self._metrics.set("fl_silos", view.connected, state="connected")
         self._metrics.set("fl_silos", max(0, view.members - view.connected), state="absent")
         self._metrics.set("fl_job_round_timeout_seconds", view.timeout + view.evaluation_timeout * self._evaluates)

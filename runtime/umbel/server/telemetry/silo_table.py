@@ -17,7 +17,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from umbel.common import files, silo_rows
+from umbel.common import files, job_states, silo_rows
 from umbel.common.failure import Failure
 from umbel.common.silo_rows import SiloRow
 from umbel.job import FederatedJob
@@ -210,10 +210,10 @@ class SiloTable:
     def rows(self, phase: str, reason: str = "") -> list[SiloRow]:
         """The first call with the job's outcome fixes the rows for good."""
         names = [*self._listed, *sorted((self._joined | self._gave_up.keys()).difference(self._listed))]
-        if phase not in ("Complete", "Failed"):
+        if phase not in job_states.ENDED:
             return [self._live_row(name) for name in names]
         if self._final is None:
-            self._final = [self._final_row(name, job_failed=phase == "Failed") for name in names]
+            self._final = [self._final_row(name, job_failed=phase == job_states.FAILED) for name in names]
             if reason in AT_ONCE:  # there was no round to miss
                 self._final = [replace(row, rounds="") for row in self._final]
         return self._final

@@ -14,6 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from umbel.common import job_states
 from umbel.core.round_record import INITIAL_FILE
 from umbel.job import FederatedJob
 from umbel.manifest.errors import Fault, JobError
@@ -59,9 +60,9 @@ class Trackers:
         sends anything; a later one ends its wait."""
         if not self.active:
             return
-        if model and (outcome != "Complete" or not model.exists() or is_placeholder_file(model)):
+        if model and (outcome != job_states.COMPLETE or not model.exists() or is_placeholder_file(model)):
             model = None
-        seconds = STOP_SECONDS if outcome == "Stopped" else FINISH_SECONDS
+        seconds = STOP_SECONDS if outcome == job_states.STOPPED else FINISH_SECONDS
         deadline = time.monotonic() + seconds + (model.stat().st_size / BYTES_PER_SECOND if model else 0)
         for follower in self._followers:
             follower.end(outcome, model)

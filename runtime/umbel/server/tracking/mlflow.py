@@ -9,11 +9,12 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from umbel.common import job_states
 from umbel.server.tracking.tracker import MODEL, TrackedRound, TrackedRun
 
 UID = "umbel.uid"
 LAST_ROUND = "umbel.round"
-STATUS = {"Complete": "FINISHED", "Failed": "FAILED", "Stopped": "KILLED"}
+STATUS = {job_states.COMPLETE: "FINISHED", job_states.FAILED: "FAILED", job_states.STOPPED: "KILLED"}
 LONGEST_KEY = 250
 LONGEST_VALUE = 6000
 
