@@ -17,6 +17,8 @@ MOST_MANIFESTS = 64
 ATTESTATION = {"os": "unknown", "architecture": "unknown"}  # the platform of BuildKit's notes, which nothing runs
 # They differ after every build, and no engine acts on them. The layers are compared by their files.
 NO_SETTINGS = ("created", "history", "rootfs")
+_ARCHITECTURE_ALIASES = {"x86_64": "amd64", "x86-64": "amd64", "aarch64": "arm64", "i386": "386"}
+_DEFAULT_VARIANTS = (("amd64", "v1"), ("arm64", "v8"), ("arm64", "v8.0"))
 
 
 class ImageSource(Protocol):
@@ -134,8 +136,13 @@ def _platform_image(
 
 
 def _platform_name(fields: Mapping[str, Any]) -> str:
-    name = "/".join(fields[part] for part in ("os", "architecture", "variant") if fields.get(part))
-    return name.replace("arm64/v8", "arm64")  # builders write it in both ways
+    """Returns the usual name of a platform, also for the other spellings that containerd accepts."""
+    system, architecture, variant = ((fields.get(part) or "").lower() for part in ("os", "architecture", "variant"))
+    architecture = _ARCHITECTURE_ALIASES.get(architecture, architecture)
+    variant = f"v{variant}" if variant.isdigit() else variant
+    if (architecture, variant) in _DEFAULT_VARIANTS:
+        variant = ""
+    return "/".join(part for part in (system or "linux", architecture, variant) if part)
 
 
 def _settings(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:

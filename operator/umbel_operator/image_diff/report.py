@@ -33,10 +33,9 @@ def report(
     for image in new.platforms:
         heading = [f"Platform {image.platform}"] if len(old.platforms) > 1 or len(new.platforms) > 1 else []
         summary += heading
-        earlier = _counterpart(image, old, new)
-        if earlier is None:
-            summary.append("The other image does not have this platform. Nothing of it has been compared.")
-            continue
+        earlier = _counterpart(image, old)
+        if heading and earlier.platform != image.platform:
+            summary.append(f"The other image does not have this platform. It was compared with {earlier.platform}.")
         differences = compare(Side(old.source, earlier), Side(new.source, image), reader, within, list_all=list_all)
         details = list(_lines(differences))
         lines += ["", *heading, *details] if heading and details else details
@@ -57,14 +56,16 @@ def _escape(letter: str) -> str:
     return f"\\x{ord(letter) & 0xFF:02x}" if is_raw_byte else letter.encode("unicode_escape").decode()
 
 
-def _counterpart(image: PlatformImage, old: Image, new: Image) -> PlatformImage | None:
-    if len(old.platforms) == len(new.platforms) == 1:
-        return old.platforms[0]
-    # An engine prefers a new variant, such as linux/amd64/v2, to the image that it has run so far.
-    variants = [
-        earlier for earlier in old.platforms if earlier.platform.split("/")[:2] == image.platform.split("/")[:2]
-    ]
-    return max(variants, key=lambda earlier: earlier.platform == image.platform, default=None)
+def _counterpart(image: PlatformImage, old: Image) -> PlatformImage:
+    """Returns the old image's same platform, or else another variant of it, or else its first platform.
+
+    No platform may be skipped: an engine can prefer a new one, such as linux/amd64/v2, to the one it has run so far.
+    """
+
+    def similarity(earlier: PlatformImage) -> tuple[bool, bool]:
+        return earlier.platform == image.platform, earlier.platform.split("/")[:2] == image.platform.split("/")[:2]
+
+    return max(old.platforms, key=similarity)
 
 
 def _lines(differences: Differences) -> Iterator[str]:

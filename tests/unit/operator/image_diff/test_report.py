@@ -187,11 +187,31 @@ def test_every_platform_of_an_index_is_compared(images: Images) -> None:
     lines = images.diff(old, images.index(usual, *others, attestation))
     assert [line for line in lines if line.startswith(("Platform", "Differences", "The other", "+rate"))] == [
         *("Platform linux/arm64", "+rate = 0.2"),
+        *("Platform linux/riscv64", "+rate = 0.2"),
         "Platforms that the job's image does not have: linux/s390x",
         *("Platform linux/amd64", "Differences: 0 in the settings, and 0 in the files."),
         *("Platform linux/arm64", "Differences: 0 in the settings, and 1 in the files."),
-        *("Platform linux/riscv64", "The other image does not have this platform. Nothing of it has been compared."),
+        *("Platform linux/riscv64", "The other image does not have this platform. It was compared with linux/amd64."),
+        "Differences: 1 in the settings, and 1 in the files.",
     ]
+
+
+@pytest.mark.parametrize(
+    ("spelling", "usual_name"),
+    [
+        ({"os": "linux", "architecture": "x86_64"}, "linux/amd64"),
+        ({"os": "Linux", "architecture": "X86-64", "variant": "v1"}, "linux/amd64"),
+        ({"os": "", "architecture": "aarch64", "variant": "8"}, "linux/arm64"),
+    ],
+)
+def test_another_spelling_of_a_platform_is_compared_under_its_usual_name(
+    images: Images, spelling: dict[str, str], usual_name: str
+) -> None:
+    usual = [images.image(CODE, architecture=name) for name in ("s390x", "amd64", "arm64")]
+    edited = images.image(EDITED, architecture=usual_name.removeprefix("linux/")) | {"platform": spelling}
+    lines = images.diff(images.index(*usual), images.index(edited, *usual))
+    assert "+rate = 0.2" in lines
+    assert lines[-8:-6] == [f"Platform {usual_name}", "Differences: 0 in the settings, and 1 in the files."]
 
 
 def test_a_new_variant_of_a_platform_is_compared(images: Images) -> None:
