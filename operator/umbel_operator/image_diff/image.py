@@ -122,6 +122,9 @@ def _platform_image(
 ) -> PlatformImage:
     text = b"".join(source.blob(_digest(manifest["config"]["digest"]), LARGEST_CONFIG_BYTES))
     config = json.loads(text, object_pairs_hook=_without_repeats)
+    # An engine reads "Env" and "env" as one field. The names of labels are case-sensitive.
+    for fields in (config, config.get("config") or {}):
+        _unambiguous(list(fields.items()))
     blobs = manifest["layers"] or []
     diff_ids = config["rootfs"].get("diff_ids") or []
     if len(blobs) != len(diff_ids) or not config["rootfs"].keys() <= {"type", "diff_ids"}:
@@ -172,4 +175,5 @@ def _variables(assignments: list[str]) -> Iterator[tuple[str, str]]:
 
 
 def _json(value: object) -> str:
-    return json.dumps(value, ensure_ascii=False, sort_keys=True)
+    """Keeps the order of names, which decides between two that differ only in case."""
+    return json.dumps(value, ensure_ascii=False)

@@ -4,10 +4,23 @@ from __future__ import annotations
 
 import json
 import tracemalloc
+from typing import Any
 
 import pytest
 import zstandard
-from hand_made_images import INDEX, MANIFEST, Images, file, folder, hard_link, layer, link, listed_paths
+from hand_made_images import (
+    CONFIG,
+    INDEX,
+    MANIFEST,
+    Descriptor,
+    Images,
+    file,
+    folder,
+    hard_link,
+    layer,
+    link,
+    listed_paths,
+)
 
 from umbel.errors import CliError
 from umbel_operator.image_diff import layer_reader
@@ -147,16 +160,38 @@ def test_links_modes_owners_capabilities_and_binary_files(images: Images) -> Non
 
 def test_settings_are_compared_without_any_layer(images: Images) -> None:
     old = images.image(BASE, Env=["PYTHONPATH=/app", "HOME=/tmp"], User="65532")
-    new = images.image(BASE, Env=["PYTHONPATH=/opt/lib", "PYTHONPATH=/app"], User="0", Entrypoint=["sh"], env=["A=1"])
+    new = images.image(BASE, Env=["PYTHONPATH=/opt/lib", "PYTHONPATH=/app"], User="0", Entrypoint=["sh"], cmd=["ls"])
     assert images.diff(old, new)[1:-2] == [
         "Settings",
         '  added    setting Entrypoint: ["sh"]',
         '  changed  setting User: "65532" -> "0"',
-        '  added    setting env: ["A=1"]',
+        '  added    setting cmd: ["ls"]',
         '  deleted  variable HOME: "/tmp"',
         '  changed  variable PYTHONPATH: "/app" -> "/opt/lib" and "/app"',
     ]
     assert not images.was_downloaded(BASE)
+
+
+def with_fields(images: Images, **fields: Any) -> Descriptor:
+    """Returns an image without layers, whose configuration has these fields."""
+    config = images.add_blob(json.dumps({"rootfs": {}, **fields}).encode(), CONFIG)
+    return images.add_manifest({"config": config, "layers": []}, MANIFEST)
+
+
+@pytest.mark.parametrize("fields", [{"config": {"Env": ["A=1"], "env": []}}, {"config": {}, "Config": {}}])
+def test_a_setting_in_two_letter_cases_is_refused(images: Images, fields: dict[str, Any]) -> None:
+    with pytest.raises(CliError, match="a field stands twice"):
+        images.diff(with_fields(images), with_fields(images, **fields))
+
+
+def test_the_order_of_two_letter_cases_within_a_value_is_a_difference(images: Images) -> None:
+    old = with_fields(images, Config={"User": "1", "user": "0"})
+    new = with_fields(images, Config={"user": "0", "User": "1"})
+    assert images.diff(old, new)[-1] == "Differences: 1 in the settings, and 0 in the files."
+
+
+def test_labels_may_differ_only_in_case(images: Images) -> None:
+    assert '  added    label a: "2"' in images.diff(images.image(), images.image(Labels={"A": "1", "a": "2"}))
 
 
 def debian_status(version: str) -> str:
