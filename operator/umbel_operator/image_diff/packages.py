@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 DEBIAN_STATUS = "/var/lib/dpkg/status"
 _PYTHON = re.compile(r"/([\w.]+)-([\w.!+-]+)\.dist-info/METADATA\Z", re.ASCII)
+_VENDORED = re.compile(r"/(?:site|dist)-packages/[^/]+/[^/]+/")
 _CONDA = re.compile(r"/conda-meta/([^/]+)-([^/-]+)-[^/-]+\.json$")
 
 Versions = dict[str, set[str]]  # by the package's name
@@ -21,8 +22,11 @@ class Package(NamedTuple):
 
 
 def python_package(path: str) -> Package | None:
-    """Returns the package that a METADATA file declares by its path, and None for other files."""
-    match = _PYTHON.search(path) if path.endswith("/METADATA") else None
+    """Returns the package that a METADATA file declares by its path, and None for other files.
+
+    A copy inside another package, as in setuptools/_vendor, is not an installed package.
+    """
+    match = _PYTHON.search(path) if path.endswith("/METADATA") and not _VENDORED.search(path) else None
     return Package(f"{re.sub(r'[_.]+', '-', match[1]).lower()} (Python)", match[2]) if match else None
 
 

@@ -125,3 +125,10 @@ def test_a_file_that_differs_from_the_record_is_listed(later: Member) -> None:
 def test_nothing_is_summarized_if_a_startup_file_cannot_be_read() -> None:
     lines = diff([], package("a-1", {"a.py": ""}), layer(link(f"{SITE}/other.pth", "/tmp/text")))
     assert f"{SITE}/a.py" in listed_paths(lines)
+
+
+def test_a_vendored_copy_is_not_an_installed_package() -> None:
+    tools = package("tools-1", {"tools/_vendor/wheel-2.dist-info/METADATA": ""})
+    assert diff([], tools)[1:-3] == ["Packages", "  added    tools (Python): 1 (7 paths in tools)"]
+    lines = diff(tools, tools + package("wheel-2", {"wheel.py": "code"}))
+    assert lines[1:-3] == ["Packages", "  added    wheel (Python): 2 (4 paths in wheel.py)"]
