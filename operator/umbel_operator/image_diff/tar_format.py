@@ -16,6 +16,7 @@ from dataclasses import dataclass
 BLOCK_BYTES = 512
 CHUNK_BYTES = 64 * 1024
 MAX_EXTENSION_BYTES = 2**20
+MAX_ATTRIBUTES = 32  # of one entry, because they stay in memory
 MAX_ID = 2**32 - 2  # chown ignores the next value, and larger ones wrap around
 
 FILE = "file"
@@ -175,6 +176,9 @@ def _parse_header(block: bytes, records: dict[str, str]) -> Header:
         raise InvalidLayerError(f"{name:.200} is a {kind}, but has the size, name or mode of another kind of entry")
     if max(uid, gid) > MAX_ID:
         raise InvalidLayerError(f"{name:.200} has an invalid owner")
+    attributes = {key: value for key, value in records.items() if key not in _PAX_OVERRIDES + _PAX_IGNORED}
+    if len(attributes) > MAX_ATTRIBUTES:
+        raise InvalidLayerError(f"{name:.200} has more than {MAX_ATTRIBUTES} extended attributes")
     return Header(
         name=name,
         kind=kind,
@@ -184,7 +188,7 @@ def _parse_header(block: bytes, records: dict[str, str]) -> Header:
         size=size,
         link_target=records.get("linkpath") or _string(block[_LINK_TARGET]),
         device=":".join(str(_number(block[field])) for field in _DEVICE),
-        attributes={key: value for key, value in records.items() if key not in _PAX_OVERRIDES + _PAX_IGNORED},
+        attributes=attributes,
     )
 
 

@@ -51,6 +51,7 @@ REJECTED = {
     "global header": (layer(EDIT, pax_headers={"path": "b"}), "unsupported kind"),
     "sparse": (pax_header(**{"GNU.sparse.name": "b"}) + USTAR, "unsupported kind"),
     "long header": (pax_header(comment="x" * 2**20) + USTAR, "a header of more than"),
+    "many attributes": (pax_header(**{f"a{number}": "" for number in range(33)}) + USTAR, "32 extended attributes"),
     "folder with content": (patched(USTAR, 156, b"5"), "another kind of entry"),
     "file with slash": (bare_layer(file("app/", type=tarfile.AREGTYPE)), "another kind of entry"),
     "file with folder mode": (patched(USTAR, 100, b"0040644"), "another kind of entry"),
