@@ -80,6 +80,11 @@ def patched(blocks: bytes, offset: int, value: bytes) -> bytes:
     return bytes(result)
 
 
+def hard_link_to_link(path: str, target: str) -> bytes:
+    """Returns a hard link to a symbolic link as buildah writes it, with the target's type in its mode."""
+    return patched(encoded(hard_link(path, target)), 100, b"0120777")
+
+
 def pax_header(**records: str) -> bytes:
     """Returns a PAX header for whichever entry follows."""
     return encoded(file("unused", pax_headers=records), tarfile.PAX_FORMAT)[:-512]

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from hand_made_images import Descriptor, Images, file, layer, listed_paths
+from hand_made_images import Descriptor, Images, encoded, file, hard_link_to_link, layer, link, listed_paths
 from images.generated_layers import image_family
 from process.harness import wait_for
 from umbel_cluster.processes import mortal
@@ -148,3 +148,14 @@ def test_every_changed_path_is_listed_or_the_image_is_rejected(unpack: Unpack, t
     print(f"compared {differing_pairs} pairs of images that differ")
     assert not missed, "\n".join(missed)
     assert differing_pairs > 3 * SEEDS, "the diff or the engine rejects too many images for this test to be useful"
+
+
+def test_a_hard_link_to_a_symbolic_link_does_not_follow_it(unpack: Unpack, tmp_path: Path) -> None:
+    images = Images()
+    linked = encoded(file("code")) + encoded(link("a", "code")) + hard_link_to_link("b", "a") + bytes(1024)
+    archive = tmp_path / "image.tar"
+    archive.write_bytes(oci_archive(images, images.image(linked)))
+    found = unpack(archive)
+    assert found is not None
+    assert found["/a"] == found["/b"] == ("0o120777", 0, 0, None, "code")
+    assert found["/code"] == ("0o100644", 0, 0, b"", None)

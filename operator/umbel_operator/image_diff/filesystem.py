@@ -14,7 +14,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from umbel_operator.image_diff.layer import Entry
-from umbel_operator.image_diff.tar_format import CHARACTER_DEVICE, FILE, FOLDER, HARD_LINK, InvalidLayerError
+from umbel_operator.image_diff.tar_format import CHARACTER_DEVICE, FILE, FOLDER, HARD_LINK, LINK, InvalidLayerError
 
 WHITEOUT = ".wh."  # before a name: the layer deletes what lower layers have under that name
 OPAQUE = ".wh..wh..opq"  # in a folder: the layer hides all that lower layers have in it
@@ -154,8 +154,8 @@ def _resolve(path: str, entry: Entry, earlier_entries: Mapping[str, Entry]) -> E
         return entry
     # Which of two linked names is the file in the archive depends only on their order.
     target = earlier_entries.get(entry.content)
-    if target is None or target.kind != FILE or _is_whiteout(entry.content):
-        raise InvalidLayerError(f"{path} is a hard link, but not to an earlier file of the same layer")
+    if target is None or target.kind not in (FILE, LINK) or _is_whiteout(entry.content):
+        raise InvalidLayerError(f"{path} is a hard link, but not to an earlier file or link of the same layer")
     if (entry.mode, entry.uid, entry.gid, entry.attributes) != (target.mode, target.uid, target.gid, target.attributes):
         raise InvalidLayerError(f"{path} is a hard link that changes the permissions of {entry.content}")
     return target

@@ -172,6 +172,8 @@ def _parse_header(block: bytes, records: dict[str, str]) -> Header:
         _decimal(records[key]) if key in records else _number(block[field])
         for key, field in (("size", _SIZE), ("uid", _UID), ("gid", _GID))
     )
+    if kind == HARD_LINK and mode & ~0o7777 == stat.S_IFLNK:  # buildah writes the type of the link's target
+        type_bits = stat.S_IFLNK
     if (size and kind != FILE) or (name.endswith("/") and kind != FOLDER) or mode & ~0o7777 not in (0, type_bits):
         raise InvalidLayerError(f"{name:.200} is a {kind}, but has the size, name or mode of another kind of entry")
     if max(uid, gid) > MAX_ID:

@@ -14,6 +14,7 @@ from hand_made_images import (
     gnu_name,
     gzipped,
     hard_link,
+    hard_link_to_link,
     layer,
     link,
     listed_paths,
@@ -70,6 +71,10 @@ REJECTED = {
     "written twice": (layer(EDIT, file("app/train.py")), "two different entries"),
     "hard link down": (layer(hard_link("copy", "app/train.py")), "not to an earlier file"),
     "hard link mode": (layer(file("a", mode=0o600), hard_link("b", "a")), "changes the permissions"),
+    "through hard-linked link": (
+        encoded(link("a", "app")) + hard_link_to_link("b", "a") + encoded(file("b/train.py")),
+        "through the link /b",
+    ),
     "whiteout device": (layer(file("app", type=tarfile.CHRTYPE)), "treats as a whiteout"),
     "opaque attribute": (layer(folder("app", pax_headers=OPAQUE_ATTRIBUTE)), "overlayfs attribute opaque"),
 }
@@ -125,3 +130,8 @@ def test_a_whiteout_creates_or_resets_its_folder() -> None:
 def test_a_folder_may_keep_the_attributes_of_a_lower_layer() -> None:
     marked = layer(folder("app", pax_headers={"SCHILY.xattr.user.note": "a"}))
     assert listed_paths(diff([CODE], [marked, CODE])) == {"/app"}
+
+
+def test_a_hard_link_to_a_symbolic_link_is_a_second_symbolic_link() -> None:
+    linked = encoded(link("a", "app/train.py")) + hard_link_to_link("b", "a")
+    assert "  added    /b: link to app/train.py" in diff([CODE], [CODE, linked])
