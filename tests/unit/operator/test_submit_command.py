@@ -179,6 +179,8 @@ def test_resume_does_not_take_a_later_job_of_the_same_name(hub: Hub) -> None:
         (status_of("WaitingForSilos"), b"", False),
         (status_of("Failed"), b"", False),
         (status_of("WaitingForSilos"), b'{"round": 1}', True),  # the status is outdated
+        (status_of("Starting"), b"", False),
+        (status_of("Starting"), b'{"round": 40}', True),
         (status_of("Suspended"), CliError("no pod"), True),
         (status_of("WaitingForApproval", rounds=2), b"", True),
         (status_of("Training"), b"", True),
@@ -190,5 +192,14 @@ def test_only_a_job_that_never_started_loses_its_volume(hub: Hub, status: Object
     submit()
     hub.one(JOB, "study")["status"] = status
     hub.read_files.side_effect = itertools.chain([history], itertools.repeat(b""))
-    submit("--replace")
+    assert ("removed its volume 2" in submit("--replace")) != is_kept
     assert hub.names(VOLUME) == (["1", "2", "3"] if is_kept else ["1", "3"])
+
+
+def test_a_restored_job_keeps_a_volume_that_is_newer_than_its_status(hub: Hub) -> None:
+    submit()
+    hub.study["uid"] = "restored"
+    hub.one(JOB, "study")["status"] = status_of("WaitingForApproval") | {names.ORIGINAL_UID: "1"}
+    hub.read_files.side_effect = itertools.chain([b'{"round": 40}'], itertools.repeat(b""))
+    submit("--replace")
+    assert hub.names(VOLUME) == ["1", "2"]

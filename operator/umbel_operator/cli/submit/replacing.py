@@ -22,7 +22,7 @@ from umbel_operator.kube import FEDERATED_JOB, PVC, ApiError, Kube, Object
 
 ENDED = (reasons.COMPLETE, reasons.FAILED)
 # States in which no round can open without a further step of the operator, so an outdated status hides no round.
-HELD_BY_OPERATOR = ("Pending", reasons.STARTING, reasons.WAITING_FOR_ENDPOINT, *reasons.WAITS)
+HELD_BY_OPERATOR = ("Pending", reasons.WAITING_FOR_ENDPOINT, *reasons.WAITS)
 READ_SECONDS = 20.0  # a volume that cannot be read within this time is kept
 
 
@@ -129,7 +129,8 @@ async def _may_have_started(kube: Kube, job: Object) -> bool:
     has_results = status.get("history") or status.get("initialMetrics") or (status.get("model") or {}).get("round")
     if has_results or (status.get("round") or {}).get("number") or state in (reasons.TRAINING, reasons.COMPLETE):
         return True
-    if state in HELD_BY_OPERATOR:
+    is_restored = names.job_uid(job) != job["metadata"]["uid"]  # its volume may be newer than the backup
+    if state in HELD_BY_OPERATOR and not is_restored:
         return False
     # A server trains on while the operator is down or cannot reach it, so only the volume can tell.
     try:
@@ -147,5 +148,6 @@ async def _remove_unused_volume(kube: Kube, deleted: Object) -> None:
         volume = await find_volume(kube, deleted)
         if volume is not None and not volume.has_final_model:
             await kube.delete(PVC, volume.name, volume.namespace)
+            click.echo(f"removed its volume {volume.name}, because the job had not started", err=True)
     except ApiError as error:
         click.echo(f"the earlier job's unused volume was not removed: {error}", err=True)
