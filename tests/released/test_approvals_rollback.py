@@ -41,7 +41,7 @@ def test_a_change_request_becomes_a_plain_denial(tmp_path: Path) -> None:
     asyncio.run(storage.approvals.write_requests(requests_text({request.name: request})))
     umbel("agent", "deny", "digits", "--until-changed", *where)
     asyncio.run(storage.approvals.write_requests(requests_text({request.name: replace(request, uid="second")})))
-    removals = (entries.state_pruned(Owner.of(client())), entries.image_pruned(request.image, 0))
+    removals = (entries.state_pruned(Owner.of(client()), 0), entries.image_pruned(request.image, 0))
     asyncio.run(audit_record.append(storage.record, [{**entry, "by": "ada"} for entry in removals]))
     assert umbel("agent", "pending", *where).splitlines()[1].endswith("Waiting")
 

@@ -153,14 +153,15 @@ def stopped(name: str, rounds_by_job: Mapping[str, str]) -> Iterator[Entry]:
         yield {"audit": STOPPED, "name": name, "uid": uid, "rounds_sent": rounds or "none"}
 
 
-def state_pruned(owner: Owner) -> Entry:
-    """Notes the removal of a job's state."""
+def state_pruned(owner: Owner, deleted_at: float) -> Entry:
+    """Notes the removal of a job's state. The time tells it from an earlier removal, after which the job returned."""
     return {
         "audit": PRUNED,
         "name": owner.client,
         "namespace": owner.job_namespace,
         "job": owner.job,
         "uid": owner.job_uid,
+        "deleted_at": timestamp(deleted_at),
     }
 
 
@@ -170,9 +171,16 @@ def image_pruned(image: str, pulled_at: float) -> Entry:
 
 
 def needs_pruned_state(entries: Iterable[Entry], client: FederatedClient) -> bool:
-    """Whether the state of this job, or of the job that it continues, was pruned."""
+    """Whether this job, or the job that it continues, was pruned and has or had terms.
+
+    The state of a job without terms holds no privacy limit that a hub could reset, so such a job may start anew.
+    """
     uids = {job.uid for job in (client.job, client.continues) if job is not None}
-    return any(entry["audit"] == PRUNED and entry.get("uid") in uids for entry in entries)
+    relevant = [entry for entry in entries if entry.get("uid") in uids]
+    with_terms = {entry["uid"] for entry in relevant if entry["audit"] == ALLOWED and "terms_digest" in entry}
+    if client.terms:
+        with_terms.add(client.job.uid)
+    return any(entry["audit"] == PRUNED and entry["uid"] in with_terms for entry in relevant)
 
 
 def of_ledgers(grants: Grants) -> Iterator[Entry]:

@@ -62,7 +62,9 @@ class Decider:
         requested, ruling = await rule_on(
             client, site, queue=self.approvals, record=record, first_started=managed.first_started, now=now
         )
-        if record is not None and _is_about_to_start(client, ruling.decision, managed) and not await record.saved():
+        starts = _is_about_to_start(client, ruling.decision, managed)
+        # `umbel agent prune` writes to the record from another process.
+        if record is not None and starts and not await record.saved(read_again=True):
             self.approvals.decided(client, requested.decision, requested.answer)
             raise unusable()
         decision, privacy = await grant(

@@ -40,13 +40,14 @@ async def find_volumes(
             keep_reason = "it is from another hub, which was not asked"
         elif not keep_reason and any(volume_reader.mounts(pod, meta["name"]) for pod in pods):
             keep_reason = "a pod has mounted it"
+        since = deleted_at.get(owner.job_uid, seconds(meta["creationTimestamp"]))
         candidates.append(
             Leftover(
                 name=describe_state(owner),
                 size=quantity.claim_bytes(claim),
-                since=deleted_at.get(owner.job_uid, seconds(meta["creationTimestamp"])),
+                since=since,
                 keep_reason=keep_reason,
-                entry=entries.state_pruned(owner),
+                entry=entries.state_pruned(owner, since),
                 remove=partial(api.delete, kube.PVC, meta["name"], namespace, uid=meta["uid"]),
             )
         )

@@ -40,12 +40,13 @@ def find_folders(
         folder, owner = content.folder, content.owner
         if job_exists(owner, hubs) or (folder / PRUNED).exists():
             continue
+        since = deleted_at.get(owner.job_uid, (folder / OWNER).stat().st_mtime)
         yield Leftover(
             name=describe_state(owner),
             size=sum(map(_count_bytes, _removable_paths(folder))),
-            since=deleted_at.get(owner.job_uid, (folder / OWNER).stat().st_mtime),
+            since=since,
             keep_reason=reason_to_keep_state(owner, hubs),
-            entry=entries.state_pruned(owner),
+            entry=entries.state_pruned(owner, since),
             remove=partial(asyncio.to_thread, _prune_folder, folder),
         )
 

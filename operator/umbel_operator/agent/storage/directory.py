@@ -204,6 +204,7 @@ def make(folder: Path, owner: Owner, key: bytes) -> None:
     for name in (TLS, STATE):
         (folder / name).mkdir(mode=0o700, exist_ok=True)
     remove_secrets(folder)
+    remove(folder, [PRUNED])  # a pruned job has returned
     _write_private(folder / TLS / KEY, key)
     write(folder / OWNER, owner.text())
 

@@ -34,7 +34,10 @@ from umbel_operator.cli.prune_options import DRY_RUN, OLDER_THAN, YES, confirm_r
 from umbel_operator.cli.table import show
 from umbel_operator.conditions import timestamp
 
-WHAT_IS_LOST = "A job's state has this silo's copy of the model, its private parameters, its log and its saved files."
+WHAT_IS_LOST = """\
+A job's state has this silo's copy of the model, its private parameters, its log and its saved files.
+A job from which the hub has removed this silo counts as deleted, although it may still run. If the silo is added again,
+it starts with new private parameters, or refuses the job if that has privacy terms."""
 
 
 @click.command("prune")
@@ -50,8 +53,8 @@ WHAT_IS_LOST = "A job's state has this silo's copy of the model, its private par
 def prune_command(older_than: int, dry_run: bool, yes: bool, hub: Path | None, **where: Any) -> None:
     """Remove the state of deleted jobs, and the unused images that the agent has pulled.
 
-    It asks the hub which jobs still exist, lists what it would remove, and asks you. The audit record, the privacy
-    ledger, approvals and trials stay. A pruned job cannot run in this silo again.
+    It asks the hub which jobs still use this silo, lists what it would remove, and asks you. The audit record, the
+    privacy ledger, approvals and trials stay. A pruned job with privacy terms cannot run in this silo again.
     """
     state = AgentState.of(**where)
 
@@ -121,7 +124,7 @@ def _show(listed: Sequence[Leftover], state: AgentState) -> None:
 
 
 async def _remove(items: Sequence[Leftover], record: AuditRecord) -> None:
-    """Records each removal before it happens, because the entry is what keeps a pruned job from running again."""
+    """Records each removal before it happens, because the entry is what bars a pruned job with terms."""
     failures = []
     for item in items:
         record.note({**item.entry, "by": user_name()})

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from pathlib import Path
 from typing import Any
@@ -11,12 +12,14 @@ import click
 import pytest
 from unit.operator.agent.asking import AskingSilo
 from unit.operator.agent.at_work import until
+from unit.operator.agent.private_jobs import MASKED
 from unit.operator.agent.silo import client, site_file
 from unit.operator.api_fake import Api
 
 from umbel.client.privacy.masked_tasks import BLUR_FILE
 from umbel.errors import CliError
 from umbel.privacy import participation_count, sent_evaluation, stored_budget
+from umbel.privacy.terms import JobTerms
 from umbel_operator import kube, names
 from umbel_operator.agent.backends.container import engine
 from umbel_operator.agent.join.credentials import HubCredentials
@@ -24,6 +27,7 @@ from umbel_operator.agent.pruning.hub_usage import HubUsage
 from umbel_operator.agent.pruning.in_cluster import find_volumes
 from umbel_operator.agent.pruning.leftovers import deletion_times
 from umbel_operator.agent.pruning.on_machine import find_images
+from umbel_operator.agent.storage import directory
 from umbel_operator.agent.storage.directory import StateDirectory
 from umbel_operator.agent.storage.in_namespace import NamespaceStorage
 from umbel_operator.agent.storage.pulled_images import PulledImage
@@ -83,20 +87,50 @@ async def test_privacy_records_and_linked_data_stay(silo: AskingSilo, tmp_path: 
         await silo.command("logs", "old")
 
 
-async def test_a_running_agent_refuses_a_pruned_job_that_comes_back(silo: AskingSilo) -> None:
+async def allow_and_prune(silo: AskingSilo, terms: JobTerms | None) -> str:
+    """Lets the running agent allow job "a", withdraws the job, and returns the output of a prune."""
+    silo.submit("a", terms)
+    await silo.asks_about("a")
+    await silo.command("approve", "a")
+    await silo.reaches("a", "PolicyAllows")
+    silo.hub.remove("a-x")
+    await until(lambda: "gone" in silo.events("a"))
+    output = await silo.command("prune", "--yes")
+    assert "(uid-a): removed" in output
+    return output
+
+
+async def test_a_running_agent_refuses_a_pruned_job_with_terms(silo: AskingSilo) -> None:
     async with silo.running():
-        silo.submit("a")
-        await silo.asks_about("a")
-        await silo.command("approve", "a")
-        await silo.reaches("a", "PolicyAllows")
-        silo.hub.remove("a-x")
-        await until(lambda: "gone" in silo.events("a"))
-        assert "removed" in await silo.command("prune", "--yes")
-        silo.submit("a")
+        await allow_and_prune(silo, MASKED)
+        silo.submit("a", MASKED)
         assert await silo.decided("a") == ["StateLost"]
+        assert silo.events("a")[-3:] == ["gone", "pruned", "refused"]
+        silo.submit("a")
+        assert await silo.decided("a") == ["StateLost"], "dropping the terms does not help the hub"
         silo.submit("more", continues={"name": "a", "uid": "uid-a"})
         silo.submit("a", uid="next")
         assert await silo.decided("more", "a") == ["StateLost", "ApprovalOutdated"]
+
+
+async def test_a_pruned_job_without_terms_can_return_and_be_continued(silo: AskingSilo) -> None:
+    async with silo.running():
+        assert "has removed this silo counts as deleted" in await allow_and_prune(silo, None)
+        silo.submit("a")
+        silo.submit("more", continues={"name": "a", "uid": "uid-a"})
+        assert await silo.decided("a", "more") == ["PolicyAllows", "ApprovalPending"]
+
+
+async def test_a_job_that_has_returned_is_pruned_and_recorded_again(silo: AskingSilo) -> None:
+    model = leave_state(silo, "old")
+    folder = model.parents[1]
+    model.with_name("budget.json").write_text("{}")  # the job's own file, with which the folder stays
+    os.utime(folder / "owner.json", (0, 0))
+    await silo.command("prune", "--yes")
+    directory.make(folder, Owner("old-x", "old", "default", "uid-old", retained=True), b"key")
+    model.touch()
+    await silo.command("prune", "--yes")
+    assert (model.exists(), silo.events("old")) == (False, ["pruned", "pruned"])
 
 
 async def test_nothing_is_removed_without_consent_or_without_the_hub(silo: AskingSilo) -> None:
