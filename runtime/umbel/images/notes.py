@@ -51,6 +51,7 @@ class StoredSettings:
         withheld: The names of the other builder options.
         variables: The environment variables that supplied build arguments.
         plain_http: The registry that was reached without TLS, if any.
+        pushed: Whether the image was pushed.
     """
 
     base: str = ""
@@ -59,6 +60,7 @@ class StoredSettings:
     withheld: Sequence[str] = ()
     variables: Sequence[str] = ()
     plain_http: str = ""
+    pushed: bool = False
 
 
 Stored = TypeVar("Stored", Note, StoredSettings)

@@ -52,7 +52,12 @@ class BuildSettings:
 
 
 def remember(manifest: Path, settings: BuildSettings) -> None:
-    """Stores the settings of a successful build. --no-check is never stored."""
+    """Stores the settings of a successful build. --no-check is never stored.
+
+    A build without --push is a local trial, so it does not replace the settings of a pushed image.
+    """
+    if not settings.push and notes.read_settings(manifest).pushed:
+        return
     options = [option for option in join_values(settings.options) if _key(option) not in FOR_ONE_BUILD]
     stored = notes.StoredSettings(
         base=settings.base,
@@ -61,6 +66,7 @@ def remember(manifest: Path, settings: BuildSettings) -> None:
         withheld=[_key(option) for option in options if not STORABLE.fullmatch(option)],
         variables=[name for name in _list_variables(options) if name in os.environ],
         plain_http=registry_of(settings.push) if settings.plain_http else "",
+        pushed=bool(settings.push),
     )
     notes.write_settings(manifest, stored)
 

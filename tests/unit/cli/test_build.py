@@ -764,6 +764,15 @@ def test_a_possible_secret_is_not_stored_but_asked_for(tmp_path: Path, submit, w
     assert submit(*options).endswith("at the hub\n")
 
 
+def test_a_local_build_does_not_replace_the_options_of_a_pushed_image(job: Path, tmp_path: Path, submit) -> None:
+    assert run(["build", str(job), "--base=lab:1"]) == 0
+    submit(f"--push={PUSH}", "--build-option=--platform=linux/amd64")
+    assert run(["build", str(job), "--base=laptop:1"]) == 0
+    job.with_name("edit.py").touch()
+    submit()
+    assert {"--build-arg=BASE=lab:1", "--platform=linux/amd64"} <= set(calls(tmp_path)["build"])
+
+
 def test_a_build_argument_from_the_environment_is_not_lost(submit, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("INDEX", "hunter2")
     submit(f"--push={PUSH}", "--build-option=--build-arg=INDEX")
