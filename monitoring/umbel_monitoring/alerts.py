@@ -27,23 +27,25 @@ OPENED_TUNNELS = 'fl_entrance_requests_total{outcome="Opened"}'
 OPERATOR_UPTIME = (
     "time() - max(process_start_time_seconds and on (job, instance) fl_operator_watch_echo_timestamp_seconds)"
 )
+SERVER_KEEPS_FAILING = f"max {PER_JOB} (resets(fl_federatedjob_server_ready[63m])) >= 3"
 OPERATOR_RESTARTS = (
     "max(changes(process_start_time_seconds[<<window>>])\n"
     "  and on (job, instance) last_over_time(fl_operator_watch_echo_timestamp_seconds[<<window>>]))"
 )
 
 
-def _recurs(is_active: str, window: str = "1h") -> str:
-    """Returns a query for a problem that has paused twice in the window, and so has returned after a pause.
+def _recurs(is_active: str, *, exceeds: str, window: str = "1h") -> str:
+    """Returns a query for a problem that has returned after a pause, while its count was still above the threshold.
 
     Such pauses must not end an alert's condition: each would restart its ``for``, and a long one would never pass.
 
     Args:
-        is_active: A query that is 1 during the problem and 0 in a pause. It is sampled once a minute, so it should
-            notice a pause a minute before the alert does.
-        window: Twice the longest period that is recognized.
+        is_active: A query that is 1 during the problem and 0 in a pause. It is sampled once a minute.
+        exceeds: A query that has a value only while the count is above the alert's threshold.
+        window: How long a return is remembered. It has to be longer than the time between two returns.
     """
-    return f"resets(({is_active})[{window}:1m]) >= 2"
+    is_paused = f"({is_active}) == bool 0\n  and ({exceeds})"
+    return f"max_over_time(resets(({is_paused})[2m:1m])[{window}:1m]) > 0"
 
 
 def _round_of_last_rejection(window: str) -> str:
@@ -70,6 +72,24 @@ def _streak_lasts(metric: str, duration: str) -> str:
         f'  and max {PER_JOB} (fl_federatedjob_status_phase{{phase="Progressing"}}) == 1'
     )
 
+
+REJECTIONS_RECUR = _recurs(
+    f"max {PER_JOB} (fl_job_round) < bool 2 + {_round_of_last_rejection('1h')}",
+    exceeds=f"{_rejected_share('<<window>>')} > <<ratio>>",
+    window="2h",
+)
+SERVER_LOSSES_RECUR = _recurs(
+    f"max {PER_JOB} (resets(fl_federatedjob_server_ready[20m])) > bool 0", exceeds=SERVER_KEEPS_FAILING, window="2h"
+)
+RECONCILE_ERRORS_RECUR = _recurs(
+    "sum by (kind, reason) (increase(fl_reconcile_errors_total[2m])) > bool 0",
+    exceeds="sum by (kind, reason) (increase(fl_reconcile_errors_total[<<window>>])) > <<errors>>",
+)
+REFUSALS_RECUR = _recurs(
+    f"sum(increase({REFUSED_TUNNELS}[3m])) > bool 0",
+    exceeds=f"sum(increase({REFUSED_TUNNELS}[<<window>>])) > <<refusals>>",
+)
+RESTARTS_RECUR = _recurs(f"{OPERATOR_UPTIME} <= bool 180", exceeds=f"{OPERATOR_RESTARTS} >= <<restarts>>")
 
 ROUNDS = Group(
     "umbel-rounds",
@@ -129,7 +149,7 @@ unless {SAME_JOB}
 and sum {PER_JOB} (fl_client_updates_rejected_total) > 0
 unless (
   max {PER_JOB} (fl_job_round) >= 2 + {_round_of_last_rejection("2d")}
-  unless {_recurs(f"max {PER_JOB} (fl_job_round) < bool 2 + " + _round_of_last_rejection("1h"), "2h")}
+  unless {REJECTIONS_RECUR}
 )""",
             hold="5m",
             severity="warning",
@@ -244,11 +264,11 @@ unless {SAME_JOB}
             expr=f"""\
 (
   max {PER_JOB} (fl_federatedjob_server_ready) == 0
-  or max {PER_JOB} (resets(fl_federatedjob_server_ready[63m])) >= 3
+  or {SERVER_KEEPS_FAILING}
   and (
   max {PER_JOB} (resets(fl_federatedjob_server_ready[21m])) > 0
   and max {PER_JOB} (resets(fl_federatedjob_server_ready[42m] offset 21m)) > 0
-  or {_recurs(f"max {PER_JOB} (resets(fl_federatedjob_server_ready[20m])) > bool 0", "2h")}
+  or {SERVER_LOSSES_RECUR}
   )
   and max {PER_JOB} (changes(fl_federatedjob_round[1h])) == 0
 )
@@ -376,7 +396,7 @@ sum by (kind, reason) (increase(fl_reconcile_errors_total[<<window>>])
   > <<errors>>
 and (
   sum by (kind, reason) (increase(fl_reconcile_errors_total[3m])) > 0
-  or {_recurs("sum by (kind, reason) (increase(fl_reconcile_errors_total[2m])) > bool 0")}
+  or {RECONCILE_ERRORS_RECUR}
 )""",
             hold="5m",
             severity="warning",
@@ -407,7 +427,7 @@ sum(increase({REFUSED_TUNNELS}[<<window>>]))
   > sum(increase({OPENED_TUNNELS}[<<window>>]))
 and (
   sum(increase({REFUSED_TUNNELS}[4m])) > 0
-  or {_recurs(f"sum(increase({REFUSED_TUNNELS}[3m])) > bool 0")}
+  or {REFUSALS_RECUR}
 )""",
             hold="15m",
             severity="warning",
@@ -448,7 +468,7 @@ and (
   >= <<restarts>>
 unless (
   {OPERATOR_UPTIME} > 240
-  unless {_recurs(f"{OPERATOR_UPTIME} <= bool 180 and {OPERATOR_RESTARTS} > 0")}
+  unless {RESTARTS_RECUR}
 )""",
             hold="0m",
             severity="critical",

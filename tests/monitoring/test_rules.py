@@ -21,7 +21,7 @@ from umbel_monitoring.dashboards import increments
 from . import course
 from .pages import FILES, JOB_FILE, SILO_FILE, queries, read, substituted
 from .scenarios import HEALTHY_HUB, READY, ROUND, SCENARIOS, STARTING_JOB, STOPPED_HUB, Scenario
-from .troubles import BEGIN, PROGRESSING, RECURRING, TROUBLES, Trouble
+from .troubles import BEGIN, PROGRESSING, RECURRING, TROUBLES, UNRELATED, Trouble
 
 ROOT = Path(__file__).parents[2]
 BOTH_CHARTS = (*alerts.GROUPS, *alerts.SILO_GROUPS)
@@ -127,6 +127,11 @@ def check_firing(
 @pytest.mark.parametrize("trouble", [trouble for trouble in TROUBLES if trouble.short], ids=str)
 def test_a_short_disturbance_fires_nothing(trouble: Trouble, tmp_path: Path) -> None:
     check_firing(trouble, BEGIN + trouble.short, {(0, BEGIN + 90): False}, tmp_path)
+
+
+@pytest.mark.parametrize("trouble", UNRELATED, ids=str)
+def test_an_earlier_disturbance_does_not_make_a_short_one_fire(trouble: Trouble, tmp_path: Path) -> None:
+    check_firing(trouble, 200, {(0, 200): False}, tmp_path)
 
 
 @pytest.mark.parametrize("trouble", TROUBLES, ids=str)

@@ -234,3 +234,40 @@ RECURRING = [
         {known.READY: lambda moment: int(moment.minute % 30 not in (10, 12)), known.ROUND: lambda _: 0, **PROGRESSING},
     ),
 ]
+
+
+def two_bursts(first: int, second: int, *, minutes_apart: int) -> Series:
+    """Returns a counter that grows by ``first`` at the beginning, and once more by ``second``."""
+    return lambda moment: first * (moment.minute >= BEGIN) + second * (moment.minute >= BEGIN + minutes_apart)
+
+
+SLOW_REJECTIONS = {**REJECTIONS, known.FULL: lambda moment: moment.minute}
+
+# Short disturbances, of which the first no longer counts toward the threshold when the second begins, or never did.
+UNRELATED = [
+    *(
+        Trouble(
+            "UmbelReconcileErrors",
+            f"{first} errors before a burst",
+            {known.ERRORS: two_bursts(first, 10, minutes_apart=40), **OPERATOR},
+        )
+        for first in (1, 10)
+    ),
+    *(
+        Trouble(
+            "UmbelUpdatesRejected",
+            f"{first} rejections before a burst",
+            {**SLOW_REJECTIONS, known.REFUSED: two_bursts(first, 30, minutes_apart=minutes)},
+        )
+        for first, minutes in ((1, 50), (30, 90))
+    ),
+    Trouble(
+        "UmbelServerNotReady",
+        "a restart long before three quick ones",
+        {
+            known.READY: lambda moment: int(moment.minute not in (10, 90, 92, 94)),
+            known.ROUND: lambda _: 0,
+            **PROGRESSING,
+        },
+    ),
+]

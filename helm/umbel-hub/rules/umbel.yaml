@@ -60,8 +60,11 @@ groups:
           unless (
             max by (fl_namespace, fl_job) (fl_job_round) >= 2 + last_over_time((max by (fl_namespace, fl_job) (fl_job_round)
             and sum by (fl_namespace, fl_job) (increase(fl_client_updates_rejected_total[2m])) > 0)[2d:1m])
-            unless resets((max by (fl_namespace, fl_job) (fl_job_round) < bool 2 + last_over_time((max by (fl_namespace, fl_job) (fl_job_round)
-            and sum by (fl_namespace, fl_job) (increase(fl_client_updates_rejected_total[2m])) > 0)[1h:1m]))[2h:1m]) >= 2
+            unless max_over_time(resets(((max by (fl_namespace, fl_job) (fl_job_round) < bool 2 + last_over_time((max by (fl_namespace, fl_job) (fl_job_round)
+            and sum by (fl_namespace, fl_job) (increase(fl_client_updates_rejected_total[2m])) > 0)[1h:1m])) == bool 0
+            and (sum by (fl_namespace, fl_job) (increase(fl_client_updates_rejected_total[{{ .Values.alerts.updatesRejected.window }}]))
+            / (sum by (fl_namespace, fl_job) (increase(fl_client_updates_rejected_total[{{ .Values.alerts.updatesRejected.window }}]))
+            + sum by (fl_namespace, fl_job) (increase(fl_client_updates_total{outcome=~"full|partial"}[{{ .Values.alerts.updatesRejected.window }}]))) >= 0 > {{ .Values.alerts.updatesRejected.ratio }}))[2m:1m])[2h:1m]) > 0
           )
         for: {{ .Values.alerts.updatesRejected.for }}
         labels: {{ merge (dict "severity" .Values.alerts.updatesRejected.severity) $labels | toJson }}
@@ -178,7 +181,8 @@ groups:
             and (
             max by (fl_namespace, fl_job) (resets(fl_federatedjob_server_ready[21m])) > 0
             and max by (fl_namespace, fl_job) (resets(fl_federatedjob_server_ready[42m] offset 21m)) > 0
-            or resets((max by (fl_namespace, fl_job) (resets(fl_federatedjob_server_ready[20m])) > bool 0)[2h:1m]) >= 2
+            or max_over_time(resets(((max by (fl_namespace, fl_job) (resets(fl_federatedjob_server_ready[20m])) > bool 0) == bool 0
+            and (max by (fl_namespace, fl_job) (resets(fl_federatedjob_server_ready[63m])) >= 3))[2m:1m])[2h:1m]) > 0
             )
             and max by (fl_namespace, fl_job) (changes(fl_federatedjob_round[1h])) == 0
           )
@@ -291,7 +295,8 @@ groups:
             > {{ .Values.alerts.reconcileErrors.errors }}
           and (
             sum by (kind, reason) (increase(fl_reconcile_errors_total[3m])) > 0
-            or resets((sum by (kind, reason) (increase(fl_reconcile_errors_total[2m])) > bool 0)[1h:1m]) >= 2
+            or max_over_time(resets(((sum by (kind, reason) (increase(fl_reconcile_errors_total[2m])) > bool 0) == bool 0
+            and (sum by (kind, reason) (increase(fl_reconcile_errors_total[{{ .Values.alerts.reconcileErrors.window }}])) > {{ .Values.alerts.reconcileErrors.errors }}))[2m:1m])[1h:1m]) > 0
           )
         for: {{ .Values.alerts.reconcileErrors.for }}
         labels: {{ merge (dict "severity" .Values.alerts.reconcileErrors.severity) $labels | toJson }}
@@ -324,7 +329,8 @@ groups:
             > sum(increase(fl_entrance_requests_total{outcome="Opened"}[{{ .Values.alerts.entranceRefuses.window }}]))
           and (
             sum(increase(fl_entrance_requests_total{outcome!~"Opened|Unreachable"}[4m])) > 0
-            or resets((sum(increase(fl_entrance_requests_total{outcome!~"Opened|Unreachable"}[3m])) > bool 0)[1h:1m]) >= 2
+            or max_over_time(resets(((sum(increase(fl_entrance_requests_total{outcome!~"Opened|Unreachable"}[3m])) > bool 0) == bool 0
+            and (sum(increase(fl_entrance_requests_total{outcome!~"Opened|Unreachable"}[{{ .Values.alerts.entranceRefuses.window }}])) > {{ .Values.alerts.entranceRefuses.refusals }}))[2m:1m])[1h:1m]) > 0
           )
         for: {{ .Values.alerts.entranceRefuses.for }}
         labels: {{ merge (dict "severity" .Values.alerts.entranceRefuses.severity) $labels | toJson }}
@@ -370,8 +376,9 @@ groups:
             >= {{ .Values.alerts.operatorRestarts.restarts }}
           unless (
             time() - max(process_start_time_seconds and on (job, instance) fl_operator_watch_echo_timestamp_seconds) > 240
-            unless resets((time() - max(process_start_time_seconds and on (job, instance) fl_operator_watch_echo_timestamp_seconds) <= bool 180 and max(changes(process_start_time_seconds[{{ .Values.alerts.operatorRestarts.window }}])
-            and on (job, instance) last_over_time(fl_operator_watch_echo_timestamp_seconds[{{ .Values.alerts.operatorRestarts.window }}])) > 0)[1h:1m]) >= 2
+            unless max_over_time(resets(((time() - max(process_start_time_seconds and on (job, instance) fl_operator_watch_echo_timestamp_seconds) <= bool 180) == bool 0
+            and (max(changes(process_start_time_seconds[{{ .Values.alerts.operatorRestarts.window }}])
+            and on (job, instance) last_over_time(fl_operator_watch_echo_timestamp_seconds[{{ .Values.alerts.operatorRestarts.window }}])) >= {{ .Values.alerts.operatorRestarts.restarts }}))[2m:1m])[1h:1m]) > 0
           )
         for: {{ .Values.alerts.operatorRestarts.for }}
         labels: {{ merge (dict "severity" .Values.alerts.operatorRestarts.severity) $labels | toJson }}
