@@ -22,6 +22,10 @@ CERTIFICATES_END = (
     "fl_(federatedjob_certificate_earliest|silo_certificate_earliest|server_certificate)_expiry_timestamp_seconds"
 )
 SAME_JOB = "on (fl_namespace, fl_job)"
+# The second bound leaves time to fire for a condition that begins at the job's end and has a long `for`.
+ENDED_LONG_AGO = (
+    f"time() - max {PER_JOB} (fl_federatedjob_completion_timestamp_seconds) > <<endedSeconds>> > 2 * (<<forSeconds>>)"
+)
 REFUSED_TUNNELS = 'fl_entrance_requests_total{outcome!~"Opened|Unreachable"}'
 OPENED_TUNNELS = 'fl_entrance_requests_total{outcome="Opened"}'
 OPERATOR_UPTIME = (
@@ -121,7 +125,7 @@ time() - max {PER_JOB} (fl_round_deadline_timestamp_seconds > 0)
   and {_streak_lasts("fl_federatedjob_rounds_abandoned_in_a_row", "30m")}
 )
 unless {SAME_JOB}
-  time() - max {PER_JOB} (fl_federatedjob_completion_timestamp_seconds) > <<endedSeconds>>""",
+  {ENDED_LONG_AGO}""",
             hold="0m",
             severity="critical",
             summary=f"{JOB} abandons its rounds",
@@ -181,7 +185,7 @@ max by (fl_namespace, fl_job, reason) (
             expr=f"""\
 max by (fl_namespace, fl_job, reason) (fl_federatedjob_silos_failing) > 0
 unless {SAME_JOB}
-  time() - max {PER_JOB} (fl_federatedjob_completion_timestamp_seconds) > <<endedSeconds>>""",
+  {ENDED_LONG_AGO}""",
             hold="5m",
             severity="warning",
             summary=f"Silos of {JOB} keep failing",
@@ -210,7 +214,7 @@ unless {SAME_JOB}
             expr=f"""\
 max {PER_JOB} (fl_federatedjob_rounds_lack_silos) == 1
 unless {SAME_JOB}
-  time() - max {PER_JOB} (fl_federatedjob_completion_timestamp_seconds) > <<endedSeconds>>""",
+  {ENDED_LONG_AGO}""",
             hold="5m",
             severity="warning",
             summary=f"Rounds of {JOB} have lacked a silo",
@@ -312,7 +316,7 @@ and {SAME_JOB}
   and {_streak_lasts("fl_federatedjob_rounds_withheld_in_a_row", "6h")}
 )
 unless {SAME_JOB}
-  time() - max {PER_JOB} (fl_federatedjob_completion_timestamp_seconds) > <<endedSeconds>>""",
+  {ENDED_LONG_AGO}""",
             hold="0m",
             severity="warning",
             summary=f"Metrics of {JOB} are withheld",

@@ -21,7 +21,7 @@ from umbel_monitoring.dashboards import increments
 from . import course
 from .pages import FILES, JOB_FILE, SILO_FILE, queries, read, substituted
 from .scenarios import HEALTHY_HUB, READY, ROUND, SCENARIOS, STARTING_JOB, STOPPED_HUB, Scenario
-from .troubles import BEGIN, PROGRESSING, RECURRING, TROUBLES, UNRELATED, Trouble
+from .troubles import AT_THE_END, BEGIN, PROGRESSING, RECURRING, TROUBLES, UNRELATED, Trouble
 
 ROOT = Path(__file__).parents[2]
 BOTH_CHARTS = (*alerts.GROUPS, *alerts.SILO_GROUPS)
@@ -165,6 +165,12 @@ def test_a_persistent_problem_fires_with_a_longer_for(trouble: Trouble, minutes:
     check_firing(
         trouble, first + 30, {(0, BEGIN + minutes - 1): False, **without_a_break}, tmp_path, hold=f"{minutes}m"
     )
+
+
+@pytest.mark.parametrize("trouble", AT_THE_END, ids=str)
+def test_a_problem_at_the_end_of_a_job_fires_with_a_for_of_an_hour(trouble: Trouble, tmp_path: Path) -> None:
+    answers = {(0, 69): False, (70, 70): True, (129, 129): True, (135, 140): False}
+    check_firing(trouble, 10, answers, tmp_path, hold="1h")
 
 
 def test_every_alert_has_a_trouble_that_ends() -> None:

@@ -271,3 +271,21 @@ UNRELATED = [
         },
     ),
 ]
+
+# Conditions that begin when their job ends.
+AT_THE_END = [
+    Trouble(
+        alert,
+        "it begins at the job's end",
+        {
+            series: lambda moment, value=value: value * moment.over,
+            known.COMPLETION: after_the_end(end_time),
+        },
+    )
+    for alert, series, value in (
+        ("UmbelRoundsAbandoned", known.ABANDONED, 3),
+        ("UmbelSiloFailing", known.FAILING, 1),
+        ("UmbelRoundsLackSilos", known.LACK, 1),
+        ("UmbelMetricsWithheld", known.WITHHELD, 10),
+    )
+]

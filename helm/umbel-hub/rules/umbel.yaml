@@ -29,7 +29,7 @@ groups:
             and max by (fl_namespace, fl_job) (fl_federatedjob_status_phase{phase="Progressing"}) == 1
           )
           unless on (fl_namespace, fl_job)
-            time() - max by (fl_namespace, fl_job) (fl_federatedjob_completion_timestamp_seconds) > {{ .Values.alerts.roundsAbandoned.endedSeconds }}
+            time() - max by (fl_namespace, fl_job) (fl_federatedjob_completion_timestamp_seconds) > {{ .Values.alerts.roundsAbandoned.endedSeconds }} > 2 * ({{ .Values.alerts.roundsAbandoned.for | replace "ms" "/1000+" | replace "s" "+" | replace "m" "*60+" | replace "h" "*3600+" | replace "d" "*86400+" | replace "w" "*604800+" }}0)
         for: {{ .Values.alerts.roundsAbandoned.for }}
         labels: {{ merge (dict "severity" .Values.alerts.roundsAbandoned.severity) $labels | toJson }}
         annotations:
@@ -95,7 +95,7 @@ groups:
         expr: >-
           max by (fl_namespace, fl_job, reason) (fl_federatedjob_silos_failing) > 0
           unless on (fl_namespace, fl_job)
-            time() - max by (fl_namespace, fl_job) (fl_federatedjob_completion_timestamp_seconds) > {{ .Values.alerts.siloFailing.endedSeconds }}
+            time() - max by (fl_namespace, fl_job) (fl_federatedjob_completion_timestamp_seconds) > {{ .Values.alerts.siloFailing.endedSeconds }} > 2 * ({{ .Values.alerts.siloFailing.for | replace "ms" "/1000+" | replace "s" "+" | replace "m" "*60+" | replace "h" "*3600+" | replace "d" "*86400+" | replace "w" "*604800+" }}0)
         for: {{ .Values.alerts.siloFailing.for }}
         labels: {{ merge (dict "severity" .Values.alerts.siloFailing.severity) $labels | toJson }}
         annotations:
@@ -124,7 +124,7 @@ groups:
         expr: >-
           max by (fl_namespace, fl_job) (fl_federatedjob_rounds_lack_silos) == 1
           unless on (fl_namespace, fl_job)
-            time() - max by (fl_namespace, fl_job) (fl_federatedjob_completion_timestamp_seconds) > {{ .Values.alerts.roundsLackSilos.endedSeconds }}
+            time() - max by (fl_namespace, fl_job) (fl_federatedjob_completion_timestamp_seconds) > {{ .Values.alerts.roundsLackSilos.endedSeconds }} > 2 * ({{ .Values.alerts.roundsLackSilos.for | replace "ms" "/1000+" | replace "s" "+" | replace "m" "*60+" | replace "h" "*3600+" | replace "d" "*86400+" | replace "w" "*604800+" }}0)
         for: {{ .Values.alerts.roundsLackSilos.for }}
         labels: {{ merge (dict "severity" .Values.alerts.roundsLackSilos.severity) $labels | toJson }}
         annotations:
@@ -228,7 +228,7 @@ groups:
             and max by (fl_namespace, fl_job) (fl_federatedjob_status_phase{phase="Progressing"}) == 1
           )
           unless on (fl_namespace, fl_job)
-            time() - max by (fl_namespace, fl_job) (fl_federatedjob_completion_timestamp_seconds) > {{ .Values.alerts.metricsWithheld.endedSeconds }}
+            time() - max by (fl_namespace, fl_job) (fl_federatedjob_completion_timestamp_seconds) > {{ .Values.alerts.metricsWithheld.endedSeconds }} > 2 * ({{ .Values.alerts.metricsWithheld.for | replace "ms" "/1000+" | replace "s" "+" | replace "m" "*60+" | replace "h" "*3600+" | replace "d" "*86400+" | replace "w" "*604800+" }}0)
         for: {{ .Values.alerts.metricsWithheld.for }}
         labels: {{ merge (dict "severity" .Values.alerts.metricsWithheld.severity) $labels | toJson }}
         annotations:
