@@ -87,6 +87,7 @@ IGNORED = [
     Change("Task.grace_seconds", 1e6),
     Change("Task.timeout_seconds", 0.001),
     Change("Task.accepts_partial", False),
+    Change("Task.committed", {"receipt": 7, "round": 1}),  # it matters only to a silo that stores state
 ]
 # These match a task with its sum, so the training does not begin.
 UNMATCHED = [
@@ -133,7 +134,8 @@ def test_every_field_is_classified() -> None:
         f"{type_.__name__}.{field.name}" for type_ in (pb.SumContext, pb.Task) for field in type_.DESCRIPTOR.fields
     }
     changed = {change.field for change in (*REFUSED, *PINNED, *IGNORED, *UNMATCHED)}
-    assert fields == changed | TESTED_SEPARATELY | DOCUMENTED
+    assert fields == changed | TESTED_SEPARATELY
+    assert fields >= DOCUMENTED
 
 
 def test_the_manual_names_each_field_that_the_server_can_choose() -> None:
