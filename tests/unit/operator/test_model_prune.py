@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from typing import Any
 from unittest.mock import AsyncMock
 
@@ -165,6 +166,24 @@ def test_only_a_copy_of_the_last_model_counts_as_fetched(
     assert done.exception is error
     if case != "deleted":
         hub.delete_job()
+    prune("--yes", "--include-newest")
+    assert hub.days() == left
+
+
+@pytest.mark.parametrize("state", ["Complete", "Failed"])
+@pytest.mark.parametrize(("best_round", "left"), [(1, [10]), (3, [])])
+def test_a_copy_of_the_last_model_does_not_cover_another_best_model(
+    hub: Hub, monkeypatch: pytest.MonkeyPatch, state: str, best_round: int, left: list[int]
+) -> None:
+    monkeypatch.setattr(volumes, "fetch", AsyncMock(return_value=(3, "sha256:0")))
+    hub.add_job(10, state, fetched=False)
+    annotations = hub.one(CLAIM, "study-model-10")["metadata"]["annotations"]
+    if state == "Complete":
+        annotations[names.MODEL] = json.dumps({"round": 3, "best": {"round": best_round}})
+    else:
+        annotations[names.FAILURE] = json.dumps({"round": 3, "bestRound": best_round})
+    umbel("model", "get", "study", "-n", "default", "--uid=10")
+    hub.delete_job()
     prune("--yes", "--include-newest")
     assert hub.days() == left
 

@@ -19,6 +19,7 @@ from unit.operator.api_fake import Api
 from umbel import Job
 from umbel.errors import CliError
 from umbel_operator import names, volume_reader
+from umbel_operator.cli.results import volumes
 from umbel_operator.conditions import Condition, merge
 from umbel_operator.kube import ApiError, Kube, Object
 
@@ -203,3 +204,13 @@ def test_a_restored_job_keeps_a_volume_that_is_newer_than_its_status(hub: Hub) -
     hub.read_files.side_effect = itertools.chain([b'{"round": 40}'], itertools.repeat(b""))
     submit("--replace")
     assert hub.names(VOLUME) == ["1", "2"]
+
+
+def test_the_best_model_of_a_failed_job_is_fetched_too(hub: Hub, monkeypatch: pytest.MonkeyPatch) -> None:
+    fetch = AsyncMock(return_value=(1, "sha256:0"))
+    monkeypatch.setattr(volumes, "fetch", fetch)
+    submit("--out=first")
+    hub.one(VOLUME, "1")["metadata"]["annotations"] = {names.FAILURE: '{"round": 3, "bestRound": 1}'}
+    Path("first/run.json").write_text(Path("first/run.json").read_text().replace('"Failed"', '""'))
+    umbel("submit", "--resume=first", fails=True)
+    assert fetch.call_args.kwargs == {"best": True}

@@ -214,7 +214,7 @@ def get(
         found = await readable(kube, namespace or kube.access.namespace, job, uid, pod_labels)
         live = await job_of(kube, found)  # before the copy, which is final only if the job had ended by then
         message = await copy(kube, found)
-        if not best:
+        if not (best or found.has_other_best_model):  # the mark says that the volume has no uncopied model
             await _record_fetch(kube, found, live)
         return message
 

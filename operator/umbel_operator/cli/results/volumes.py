@@ -99,7 +99,7 @@ class ModelVolume:
         round: The final model's round. None if the job is not complete, or its server did not report the final model.
         best: The round, digest and path of the model that evaluated best. Empty if the job keeps no best model.
         pod: As in `VolumeClaim`.
-        failure: The reason and the last round, if the job has failed.
+        failure: The reason, the last round and any best round, if the job has failed.
         total: The job's spec.rounds.total, or 0 if unknown.
         reader: See `with_one_pod`.
         size: The volume's size in bytes.
@@ -132,6 +132,13 @@ class ModelVolume:
     @property
     def may_have_model(self) -> bool:
         return self.has_final_model or bool(self.failure.get("round")) or not self.untrained
+
+    @property
+    def has_other_best_model(self) -> bool:
+        """Whether the ended job has kept a best model that is not its last one."""
+        if self.failure:
+            return self.failure.get("bestRound") not in (None, self.failure.get("round"))
+        return self.best.get("round") not in (None, self.round)
 
     @property
     def has_final_model(self) -> bool:

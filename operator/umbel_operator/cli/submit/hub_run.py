@@ -172,7 +172,7 @@ async def _download_training(
     has_model = bool(volume.round) or any(record.committed and record.round for record in report.records)
     if has_model:
         await volumes.fetch(kube, volume, run.model, image, best=False)
-    if volume.best:
+    if volume.best or volume.has_other_best_model:
         await volumes.fetch(kube, volume, run.best, image, best=True)
     run.report.write_text(render(report), "utf-8")
     return RunOutputs(has_model, as_best(volume.best))

@@ -125,7 +125,10 @@ def _outcome_annotations(view: JobView) -> Mapping[str, str]:
     if outcome is None:
         return {}
     if outcome.type == job_states.FAILED:
-        return {names.FAILURE: json.dumps({"reason": outcome.reason, "round": (model or {}).get("round")})}
+        failure = {"reason": outcome.reason, "round": (model or {}).get("round")}
+        if model and model.get("best"):
+            failure["bestRound"] = model["best"]["round"]
+        return {names.FAILURE: json.dumps(failure)}
     finished = {names.FINISHED: timestamp(outcome.at)}
     if not model:
         return finished
