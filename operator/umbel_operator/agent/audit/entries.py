@@ -37,6 +37,7 @@ REVOKED = "revoked"
 TRIED = "tried"
 SNAPSHOT = "snapshot"
 PRUNED = "pruned"
+PRUNE_FAILED = "prune-failed"
 UNKNOWN = "unknown"
 LONGEST_TERMS = 64_000  # characters; longer terms are recorded by their digest alone, so that an entry fits a Secret
 
@@ -46,7 +47,8 @@ Subject = tuple[object, ...]
 def subject_of(entry: Entry) -> Subject:
     if entry["audit"] in (ALLOWED, REFUSED, GONE):
         return "client", entry.get("name")
-    return entry["audit"], *(entry.get(name) for name in ("name", "uid", "ledger", "series", "key"))
+    event = PRUNED if entry["audit"] == PRUNE_FAILED else entry["audit"]  # so that a retry is recorded again
+    return event, *(entry.get(name) for name in ("name", "uid", "ledger", "series", "key"))
 
 
 def decided(

@@ -157,7 +157,7 @@ def _words(entry: Entry, spent: Mapping[tuple[str, str], str]) -> str:
             return f"started {extent}, alone, by {entry['by']}; dataset {entry['dataset']}; {code}"
         case entries.SNAPSHOT:
             return f"{entry['rows']:,} rows of {entry['dataset']}, taken at {entry['taken_at']}; {entry['digest']}"
-        case entries.PRUNED:
+        case entries.PRUNED | entries.PRUNE_FAILED:
             what = f"image {entry['image']}" if "image" in entry else f"state of job {entry['uid'][:8]}"
             return f"{what}, by {entry['by']}"
         case entries.GONE:

@@ -13,7 +13,7 @@ import click
 
 from umbel.errors import CliError
 from umbel.report.units import in_bytes
-from umbel_operator.agent.audit import chain
+from umbel_operator.agent.audit import chain, entries
 from umbel_operator.agent.backends.container.engine import EngineError
 from umbel_operator.agent.join.hub_access import noted_hub_file
 from umbel_operator.agent.pruning.hub_usage import ask_hub
@@ -133,6 +133,8 @@ async def _remove(items: Sequence[Leftover], record: AuditRecord) -> None:
             await item.remove()
         except (OSError, EngineError) as error:
             failures.append(f"{item.name}: was not removed ({error})")
+            record.note({**item.entry, "audit": entries.PRUNE_FAILED, "by": user_name()})
+            await record.save()
         else:
             click.echo(printable(f"{item.name}: removed"))
     if failures:

@@ -189,7 +189,7 @@ async def test_an_interrupted_prune_can_be_repeated(silo: AskingSilo, monkeypatc
         with pytest.raises(CliError, match="was not removed"):
             await silo.command("prune", "--yes")
     await silo.command("prune", "--yes")
-    assert (folder.exists(), silo.events("old")) == (False, ["pruned"])
+    assert (folder.exists(), silo.events("old")) == (False, ["pruned", "prune-failed", "pruned"])
 
 
 def test_a_job_ages_from_its_deletion_or_replacement() -> None:
