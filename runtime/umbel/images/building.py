@@ -30,7 +30,7 @@ def is_up_to_date(manifest: Path, settings: BuildSettings) -> bool:
     job = load(manifest)
     note = notes.read_note(manifest)
     containerfile = recipe.find(manifest.parent)
-    if containerfile is None or not note.inputs or job.spec.app.image != note.pinned:
+    if containerfile is None or not note.inputs or note.bases is None or job.spec.app.image != note.pinned:
         return False
     if _digest_inputs(manifest, job, containerfile, settings) != note.inputs:
         return False

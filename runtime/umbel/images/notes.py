@@ -9,7 +9,7 @@ import contextlib
 import json
 import os
 from collections.abc import Iterable, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import TypeVar
 
@@ -32,14 +32,15 @@ class Note:
         local_id: The id of that image.
         pinned: The image that was pushed last, by digest.
         inputs: The `digest_inputs` of the pushed image.
-        bases: The ids of the pushed image's base images by name, or "" where the builder does not tell.
+        bases: The ids of the pushed image's base images by name, or "" where the builder does not tell. None in a
+            note of Umbel 0.8.0, which did not record them.
     """
 
     local_name: str = ""
     local_id: str = ""
     pinned: str = ""
     inputs: str = ""
-    bases: dict[str, str] = field(default_factory=dict)
+    bases: dict[str, str] | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,6 +10,7 @@ import hashlib
 import os
 import re
 import shlex
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -78,11 +79,15 @@ def with_remembered(manifest: Path, given: BuildSettings) -> BuildSettings:
         CliError: The last build had a value that was not stored, and the user has not given it again.
     """
     last = notes.read_settings(manifest)
-    given_keys = {_key(option) for option in join_values(given.options)}
+    given_keys = Counter(_key(option) for option in join_values(given.options))
     if given.base:
-        given_keys.add("--build-arg=BASE")
+        given_keys["--build-arg=BASE"] += 1
     options = [option for option in last.options if _key(option) not in given_keys]
-    missing = [f"--build-option={key}=VALUE" for key in last.withheld if key not in given_keys]
+    missing = [
+        f"--build-option={key}=VALUE" + (f" ({count} times)" if count > 1 else "")
+        for key, count in Counter(last.withheld).items()
+        if given_keys[key] < count
+    ]
     unset = [name for name in _list_variables(options) if name in last.variables and name not in os.environ]
     missing += [f"the environment variable {name}" for name in unset]
     if missing:

@@ -773,6 +773,23 @@ def test_a_local_build_does_not_replace_the_options_of_a_pushed_image(job: Path,
     assert {"--build-arg=BASE=lab:1", "--platform=linux/amd64"} <= set(calls(tmp_path)["build"])
 
 
+def test_each_value_of_a_repeated_option_is_asked_for(submit) -> None:
+    hosts = ["--build-option=--add-host=a:192.0.2.1", "--build-option=--add-host=b:192.0.2.2"]
+    submit(f"--push={PUSH}", *hosts)
+    assert "give --build-option=--add-host=VALUE (2 times) again" in submit(hosts[0])
+    assert submit(*hosts).endswith("at the hub\n")
+
+
+def test_an_image_whose_bases_were_not_noted_is_built_again(tmp_path: Path, submit) -> None:
+    submit(f"--push={PUSH}", "--base=lab:1")
+    assert "nothing has changed" in submit()
+    for path in (tmp_path / "cache").rglob("*.json"):  # as Umbel 0.8.0 wrote it
+        path.write_text(
+            json.dumps({key: value for key, value in json.loads(path.read_text()).items() if key != "bases"})
+        )
+    assert "building the image" in submit()
+
+
 def test_a_build_argument_from_the_environment_is_not_lost(submit, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("INDEX", "hunter2")
     submit(f"--push={PUSH}", "--build-option=--build-arg=INDEX")
