@@ -117,6 +117,35 @@ def test_only_a_complete_job_displaces_a_complete_model(hub: Hub, state: str, le
     assert hub.days() == left
 
 
+@pytest.mark.parametrize(
+    ("reason", "is_restored", "is_kept"),
+    [
+        ("TooManyFailures", False, False),
+        ("TooManyFailures", True, True),
+        ("DeadlineExceeded", False, True),
+        ("ServerMisconfigured", False, True),
+    ],
+)
+def test_a_failed_job_may_have_trained_beyond_its_status(
+    hub: Hub, reason: str, is_restored: bool, is_kept: bool
+) -> None:
+    job = hub.add_job(10, "Failed", fetched=False, rounds=0)
+    job["status"]["conditions"][0]["reason"] = reason
+    if is_restored:
+        job["status"][names.ORIGINAL_UID], job["metadata"]["uid"] = "10", "11"
+    hub.delete_job()
+    prune("--yes", "--include-newest")
+    assert hub.days() == ([10] if is_kept else [])
+
+
+@pytest.mark.parametrize("result", [{"round": 0}, {"round": 2, "path": "job/results/result.json"}])
+def test_an_evaluation_or_analysis_does_not_displace_a_trained_model(hub: Hub, result: Object) -> None:
+    hub.add_deleted(10)
+    hub.one(CLAIM, "study-model-10")["metadata"]["annotations"][names.MODEL] = json.dumps(result)
+    prune("--yes")
+    assert hub.days() == [9, 10]
+
+
 def test_no_flag_removes_what_a_job_has_or_continues_from(hub: Hub) -> None:
     hub.add_job(10)
     hub.put("FederatedJob", "more", "default", status={"continues": {"name": "study", "uid": "01"}})

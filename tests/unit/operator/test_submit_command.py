@@ -214,3 +214,21 @@ def test_the_best_model_of_a_failed_job_is_fetched_too(hub: Hub, monkeypatch: py
     Path("first/run.json").write_text(Path("first/run.json").read_text().replace('"Failed"', '""'))
     umbel("submit", "--resume=first", fails=True)
     assert fetch.call_args.kwargs == {"best": True}
+
+
+def test_the_volume_of_a_server_that_fell_silent_is_read_before_it_counts_as_fetched(hub: Hub) -> None:
+    failed = Condition("Failed", "True", "DeadlineExceeded")
+    hub.next_status = status_of("Failed") | {"conditions": merge((), [failed], 1, 1e9), "model": {"round": 0}}
+    hub.read_files.side_effect = CliError("no pod")
+    assert "its results were not fetched: no pod" in submit()
+    assert names.FETCHED not in hub.study["annotations"]
+
+
+def test_the_volume_of_a_deleted_job_is_marked_as_fetched(hub: Hub) -> None:
+    hub.read_files.side_effect = CliError("no pod")
+    submit("--out=first")
+    hub.read_files.side_effect = None
+    hub.gone(JOB, "study")
+    hub.one(VOLUME, "1")["metadata"]["annotations"] = {names.FAILURE: '{"reason": "TooManyFailures"}'}
+    umbel("submit", "--resume=first", fails=True)
+    assert hub.one(VOLUME, "1")["metadata"]["annotations"][names.FETCHED] == "1"

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from umbel_operator import names
+from umbel_operator.cli.results.job_results import has_results
 from umbel_operator.cli.results.volumes import ModelVolume
 from umbel_operator.conditions import is_true, seconds
 from umbel_operator.hub import reasons
@@ -74,11 +75,19 @@ def _protections(volume: ModelVolume, scope: PruneScope, caller: str, *, is_newe
 
 
 def _newest_models(volumes: Sequence[ModelVolume]) -> set[str]:
-    """Returns the newest volumes of each job name. A failed or interrupted job does not displace a complete one."""
+    """Returns the newest volumes of each job name.
+
+    A failed or interrupted job does not displace a complete one, nor does an evaluation or analysis a trained model.
+    """
     latest = {volume.job: volume.name for volume in volumes if volume.may_have_model}
     by_completion = sorted(volumes, key=lambda volume: volume.finished)
     complete = {volume.job: volume.name for volume in by_completion if volume.has_final_model}
-    return {*latest.values(), *complete.values()}
+    trained = {
+        volume.job: volume.name
+        for volume in by_completion
+        if volume.has_final_model and volume.round != 0 and not has_results(volume)
+    }
+    return {*latest.values(), *complete.values(), *trained.values()}
 
 
 def is_continuing(job: Object, volume: ModelVolume) -> bool:

@@ -118,7 +118,8 @@ async def _has_files(kube: Kube, job: Object) -> bool:
     status = job["status"]
     if job_state(job) == reasons.COMPLETE or status.get("history") or (status.get("round") or {}).get("number"):
         return True
-    if find(status["conditions"], reasons.FAILED)["reason"] in NEVER_STARTED:
+    # A server that has reported its initial model may have trained on while the operator could not reach it.
+    if find(status["conditions"], reasons.FAILED)["reason"] in NEVER_STARTED and not status.get("model"):
         return False
     return await find_volume(kube, job) is not None
 

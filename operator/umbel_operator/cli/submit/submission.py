@@ -19,7 +19,7 @@ from umbel.runner.supervisor import RunResult
 from umbel.submitting import HubPlace, JobGone
 from umbel_operator import names
 from umbel_operator.cli.following import follow_job
-from umbel_operator.cli.job_marks import mark_as_fetched
+from umbel_operator.cli.job_marks import mark_as_fetched, mark_volume_as_fetched
 from umbel_operator.cli.outage_retrier import RECOVERY_SECONDS, OutageRetrier
 from umbel_operator.cli.results import job_screen, volumes
 from umbel_operator.cli.submit.as_run import JobAsRun, to_status
@@ -43,6 +43,7 @@ async def follow_to_results(kube: Kube, run: RunDirectory, presenter: Presenter)
     if job is None:
         volume = _choose_retained(every_volume, run, place, kube.access.server)
         written = await retrier.call(partial(download_retained, kube, volume, run), uses_pods=True)
+        await retrier.call(partial(mark_volume_as_fetched, kube, volume.name, volume.namespace, volume.uid))
     else:
         try:
             written = await retrier.call(partial(download_results, kube, job, run), uses_pods=True)

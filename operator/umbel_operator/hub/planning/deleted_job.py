@@ -7,6 +7,9 @@ from umbel_operator.conditions import find, is_true, timestamp
 from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import Object
 
+# The operator may fail a job for these reasons without hearing from its server, which may have trained meanwhile.
+UNCONFIRMED_FAILURES = (reasons.DEADLINE_EXCEEDED, reasons.SERVER_MISCONFIGURED)
+
 
 def volume_annotations(job: Object, now: float) -> dict[str, str]:
     """Returns who submitted the job, when it was deleted, and whether it leaves a model that nobody has fetched."""
@@ -14,13 +17,21 @@ def volume_annotations(job: Object, now: float) -> dict[str, str]:
     annotations = {name: of_job[name] for name in (names.SUBMITTER, names.FETCHED) if name in of_job}
     annotations[names.DELETED] = job["metadata"].get("deletionTimestamp") or timestamp(now)
     # Written in both cases, because a job may be restored from a backup, train, and be deleted again.
-    annotations[names.UNTRAINED] = "true" if _is_untrained(job.get("status") or {}) else "false"
+    annotations[names.UNTRAINED] = "true" if _is_untrained(job) else "false"
     return annotations
 
 
-def _is_untrained(status: Object) -> bool:
-    """Whether no round was committed. The server of a running job may be ahead of the status, so it does not count."""
+def _is_untrained(job: Object) -> bool:
+    """Whether it is certain that no round was committed. A server may be ahead of the status."""
+    if names.job_uid(job) != job["metadata"]["uid"]:
+        return False  # the job was restored, and its volume may be newer than the backup
+    status = job.get("status") or {}
     conditions = status.get("conditions")
     if (status.get("round") or {}).get("number") or is_true(conditions, reasons.COMPLETE):
         return False
-    return is_true(conditions, reasons.FAILED) or find(conditions, reasons.ADMITTED).get("status") == "False"
+    if find(conditions, reasons.ADMITTED).get("status") == "False":
+        return True
+    return (
+        is_true(conditions, reasons.FAILED)
+        and find(conditions, reasons.FAILED).get("reason") not in UNCONFIRMED_FAILURES
+    )
