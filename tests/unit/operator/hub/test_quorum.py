@@ -60,7 +60,7 @@ def test_a_denial_fails_a_preparation(others: dict[str, str]) -> None:
 def test_a_preparation_says_how_an_earlier_denial_is_lifted() -> None:
     message = gathering({FIRST: "DeniedEarlier"}, **PREPARED).condition("Failed")["message"]
     assert f"an earlier version of the job was denied in {FIRST}" in message
-    assert "`umbel agent approve`" in message
+    assert "`umbel agent deny --until-changed`" in message
 
 
 def test_a_denial_ends_a_preparation_that_waits_for_approvals() -> None:
