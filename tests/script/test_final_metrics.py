@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from pathlib import Path
 from typing import Any
 
@@ -112,3 +113,26 @@ def test_a_report_without_a_closing_round_is_a_warning(tmp_path: Path, command: 
     assert (run.outcome, run.model["w"].item()) == ("Complete", pytest.approx(2))
     assert np.isnan(read_returned(run)["loss"])
     assert "call `script.exchange()` before that `report`" in " ".join(run.warnings)
+
+
+def read_closing(run: umbel.Run) -> dict[str, Any]:
+    return json.loads(next(run.path.rglob("history.jsonl")).read_text().splitlines()[-1])
+
+
+def test_an_unchanged_closing_round_keeps_the_gains_and_the_values_by_silo(tmp_path: Path) -> None:
+    study = make_study(tmp_path, "script.exchange(); returned = script.report(10 * n, loss=n / 2, test_loss=49 * n)")
+    run = study.simulate("train.py", "{data}", metrics=METRICS, results={"bySilo": True, "compareWith": ["Alone"]})
+    by_silo = read_closing(run)["bySilo"]
+    for n in (1, 2, 3):
+        assert by_silo[f"silo-{n}"]["metrics"] == pytest.approx({"loss": n / 2, "test_loss": 49 * n})
+        assert by_silo[f"silo-{n}"]["baselines"] == pytest.approx({"Alone:loss": n / 2, "Alone:test_loss": 49 * n})
+    gains = json.loads((run.path / "model.record.json").read_text())["gains"]
+    assert {gain["metric"]: gain["silos"] for gain in gains} == {"loss": 3, "test_loss": 3}
+
+
+def test_kept_metrics_are_shown_with_their_own_number_of_examples(tmp_path: Path) -> None:
+    study = make_study(tmp_path, "script.exchange(); returned = script.report(5, test_loss=49)")
+    run = study.simulate("train.py", "{data}", metrics=METRICS, results={"bySilo": True})
+    output = " ".join(re.sub("<[^>]+>", " ", (run.path / "report.html").read_text()).split())
+    assert "silo-2 training 5 (loss: 20) 1 49" in output
+    assert "(pooled) training 15 (loss: 60) 1.167 49" in output

@@ -79,8 +79,12 @@ class GainKeeper:
             draw_factor = partial(self._blur.draw_factor, event.round, event.silo) if self._blur else None
             add_gains(sums.gains, compute_gains(event.metrics, baselines, self._ranges, self._directions, draw_factor))
 
-    def close_evaluation(self, record: RoundRecord, sums: Reducer) -> None:
-        """Takes the gains from the sums, or from the record's table by silo, which gets the baselines too."""
+    def close_evaluation(self, record: RoundRecord, sums: Reducer, kept: Collection[str] = ()) -> None:
+        """Takes the gains from the sums, or from the record's table by silo, which gets the baselines too.
+
+        Args:
+            kept: The metrics that keep their values, and so their gains, from the round before.
+        """
         if not self._baselines:
             return
         if record.is_initial:
@@ -89,14 +93,16 @@ class GainKeeper:
         rows = {silo: row for silo, row in record.by_silo.items() if silo not in self._test_silos}
         for silo, row in rows.items():
             baselines = self._collect_baselines(silo, row)
-            gains = compute_gains(row["metrics"], baselines, self._ranges, self._directions)
+            differences = compute_gains(row["metrics"], baselines, self._ranges, self._directions)
             # Unlike the value that the silo has sent, this one is clipped, as the table's other values are.
-            row["baselines"] = {name: self._clip(name, baselines[name]) for name in sorted(gains)}
-            add_gains(sums.gains, gains)
+            row["baselines"] = {name: self._clip(name, baselines[name]) for name in sorted(differences)}
+            add_gains(sums.gains, differences)
         published = {*record.evaluate, *(metric for row in rows.values() for metric in row["metrics"])}
-        if published:
+        if published or kept:
+            earlier = {(gain["baseline"], gain["metric"]): gain for gain in self._gains if gain["metric"] in kept}
+            gains = self._summarize(sums.gains, {*published, *kept}, sums.members)
             self._round = record.round
-            self._gains = self._summarize(sums.gains, published, sums.members)
+            self._gains = [earlier.get((gain["baseline"], gain["metric"]), gain) for gain in gains]
 
     def _clip(self, name: str, value: float) -> float:
         low, high = self._ranges[name.partition(":")[2]]

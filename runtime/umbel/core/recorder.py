@@ -215,14 +215,14 @@ class Recorder:
         record.omitted = self._evaluation.count_omitted_training_silos(released)
         record.subgroups = self._evaluation.subgroups()
         record.set_metrics("evaluate", released)
-        self.gains.close_evaluation(record, self._evaluation.training)
+        record.evaluation = {"silos": action.silos, "missing": action.missing}
+        if released.examples is not None:
+            record.evaluation["examples"] = released.examples
+        self.gains.close_evaluation(record, self._evaluation.training, kept=self._published.find_kept(record))
         if self._job.spec.app.script and self._job.spec.only_evaluates:
             self._published.add(record, self._evaluation.released_external)
         elif self._job.spec.app.script:
             released = self._published.add(record, released)
-        record.evaluation = {"silos": action.silos, "missing": action.missing}
-        if released.examples is not None:
-            record.evaluation["examples"] = released.examples
         return released
 
     def explain_withheld(self, record: RoundRecord, released: ReleasedMetrics) -> dict[str, str]:

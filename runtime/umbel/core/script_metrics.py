@@ -6,7 +6,7 @@ new metric names, and the names of the round before keep their values.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import Any
 
@@ -16,6 +16,9 @@ from umbel.core.round_record import RoundRecord
 # The values of `RoundRecord.closing`.
 CHANGED = "Changed"
 UNCHANGED = "Unchanged"
+
+KEPT_EXAMPLES = "keptExamples"  # beside "examples" in a record: the number of examples behind the kept metrics
+BY_METRIC = ("metrics", "intervals", "baselines", "kinds", "pooled", "omitted")  # the tables in a silo's results
 
 
 class PublishedMetrics:
@@ -34,20 +37,54 @@ class PublishedMetrics:
         evaluated = [record for record in saved.get("board", {}).get("rounds", ()) if record["evaluate"]]
         self._previous: Mapping[str, Any] = evaluated[-1] if evaluated else {}
 
+    def find_kept(self, record: RoundRecord) -> list[str]:
+        """Returns the names that keep their values from the round before, given the record of a new evaluation."""
+        follows_evaluation = self._previous.get("round") == record.round - 1
+        if record.closing == UNCHANGED and record.evaluation["silos"] and follows_evaluation:
+            return sorted(self._previous["evaluate"])
+        return []
+
     def add(self, record: RoundRecord, released: ReleasedMetrics) -> ReleasedMetrics:
         """Takes in an evaluation that is stored in ``record``, and returns the part that may decide anything."""
         if not record.closing:
             self.values = {**self.values, **released.values}
             self._previous = record.to_json()
             return released
-        if record.closing == UNCHANGED and released.values and self._previous.get("round") == record.round - 1:
-            kept = self._previous["evaluate"]
-            record.kept_metrics = sorted(kept)
-            record.evaluate = {**record.evaluate, **kept}
-            new_details = {name: details for name, details in record.pooled.items() if name not in kept}
-            record.pooled = {**new_details, **self._previous.get("pooled", {})}
-            released = replace(
-                released, values={name: value for name, value in released.values.items() if name not in kept}
-            )
-        self.values = dict(released.values)
-        return released
+        kept = self.find_kept(record)
+        if kept:
+            _carry_over(self._previous, record, kept)
+        self.values = {name: value for name, value in released.values.items() if name not in kept}
+        return replace(released, values=dict(self.values))
+
+
+def _carry_over(previous: Mapping[str, Any], record: RoundRecord, names: list[str]) -> None:
+    """Copies all that the ``previous`` record has about these metrics: pooled, by silo, and of the test silos."""
+    record.kept_metrics = names
+    record.evaluate = {**record.evaluate, **previous["evaluate"]}
+    record.pooled = _replace_entries(record.pooled, previous.get("pooled", {}), names)
+    record.omitted = _replace_entries(record.omitted, previous.get("omitted", {}), names)
+    if "examples" in previous["evaluation"]:
+        record.evaluation[KEPT_EXAMPLES] = previous["evaluation"]["examples"]
+    for silo, results in previous.get("bySilo", {}).items():
+        record.by_silo[silo] = _merge_results(record.by_silo.get(silo, {"role": results["role"]}), results, names)
+    record.by_silo = dict(sorted(record.by_silo.items()))
+    if "external" in previous:
+        record.external = _merge_results(record.external, previous["external"], names)
+
+
+def _merge_results(new: Mapping[str, Any], previous: Mapping[str, Any], names: Collection[str]) -> dict[str, Any]:
+    """Returns the results of one silo, or of the test silos, with their previous entries for these metrics."""
+    merged: dict[str, Any] = {"examples": None, "metrics": {}, "intervals": {}, **new}
+    kept = previous["metrics"].keys() & set(names)
+    for key in BY_METRIC:
+        if key in merged or key in previous:
+            merged[key] = _replace_entries(merged.get(key, {}), previous.get(key, {}), kept)
+    if kept:
+        merged[KEPT_EXAMPLES] = previous["examples"]
+    return merged
+
+
+def _replace_entries(new: Mapping[str, Any], previous: Mapping[str, Any], names: Collection[str]) -> dict[str, Any]:
+    """Takes the entries of these metrics from ``previous``. A key is a metric's name, or has the form BASELINE:NAME."""
+    entries = {key: value for key, value in new.items() if key.rpartition(":")[2] not in names}
+    return entries | {key: value for key, value in previous.items() if key.rpartition(":")[2] in names}

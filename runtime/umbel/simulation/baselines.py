@@ -12,6 +12,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
+import numpy as np
+
 from umbel.aggregation.member_dp import releaser_of
 from umbel.aggregation.release import Reducer
 from umbel.common import job_states
@@ -61,6 +63,7 @@ class Baseline(ABC):
         self.extremes: dict[str, MetricExtremes] = {}  # of each client, over the rounds that this process has trained
         self.best: dict[str, Any] = {}
         self._validated: dict[str, Measurement] = {}  # the last answer of each silo's script
+        self._closed_unchanged: set[str] = set()  # the trainers whose closing round has left their model as it was
         self._devices = Devices(plan, takes_partial=False, examples=clients.count)
 
     def view(self) -> View:
@@ -141,6 +144,9 @@ class Baseline(ABC):
                 trainers -= fault == SCRIPT_ENDED
                 if fault != SCRIPT_ENDED:
                     self._complain(f"{work.silos[place]}: {fault}")
+            for place, notes in trained.notes.items():
+                if notes.closing and np.array_equal(trained.models[place], row(work.model, place)):
+                    self._closed_unchanged.add(work.silos[place])
             if trainers:
                 self._step(work, trained)
                 self.keep(work, trained)
@@ -186,6 +192,7 @@ class Baseline(ABC):
                 skipped += given == SCRIPT_ENDED
                 answer = self._validated.get(silo, given) if given == SCRIPT_ENDED else given
                 if isinstance(answer, Measurement):
+                    answer = self._add_kept_metrics(silo, answer)
                     reducer.add(answer.examples, answer.metrics)
                     self.measured[silo] = answer.metrics
                     if self.version:
@@ -195,6 +202,14 @@ class Baseline(ABC):
                 elif answer != SCRIPT_ENDED:
                     self._complain(f"{silo}: {answer}")
         return None if 0 < skipped == len(self.panel) else reducer
+
+    def _add_kept_metrics(self, silo: str, answer: Measurement) -> Measurement:
+        """After an unchanged closing round, a script sends only new names. Adds the others, if their counts agree."""
+        earlier = self._validated.get(silo)
+        is_same_model = silo in self._closed_unchanged and not self.plan.job.spec.model.local_parameters
+        if earlier is None or not is_same_model or earlier.examples != answer.examples:
+            return answer
+        return answer._replace(metrics={**answer.metrics, **earlier.metrics})
 
     def tests(self) -> Iterator[TaskBatch]:
         """Yields the work of evaluating each trained model on the central test set."""
