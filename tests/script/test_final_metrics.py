@@ -11,6 +11,8 @@ import numpy as np
 import pytest
 
 import umbel
+from umbel.script.messages import Validated
+from umbel.script.reported_values import ReportedValues
 
 from .study import Study, result
 
@@ -136,3 +138,12 @@ def test_kept_metrics_are_shown_with_their_own_number_of_examples(tmp_path: Path
     output = " ".join(re.sub("<[^>]+>", " ", (run.path / "report.html").read_text()).split())
     assert "silo-2 training 5 (loss: 20) 1 49" in output
     assert "(pooled) training 15 (loss: 60) 1.167 49" in output
+
+
+@pytest.mark.essential
+@pytest.mark.parametrize(("scores", "expected"), [([0.1, 0.2], {"auc": 0.9}), ([0.3, 0.8], {})])
+def test_an_undefined_auc_is_repeated_only_with_the_same_counts(scores: list[float], expected: dict) -> None:
+    reported = ReportedValues()
+    reported.note_sent(Validated(2, {"auc": umbel.metrics.auc([0, 0], [0.1, 0.2])}))
+    reported.published = {"auc": 0.9}
+    assert reported.find_repeated(Validated(2, {"auc": umbel.metrics.auc([0, 0], scores)})) == expected

@@ -31,6 +31,15 @@ def convert_to_floats(metrics: Mapping[str, Any]) -> ScriptMetrics:
     return converted
 
 
+def _is_same_measurement(value: float, earlier: float) -> bool:
+    """Compares results of `umbel.metrics` by their counts, since two sets may both have a recall of 1, or no AUC."""
+    if not (isinstance(value, Pooled) and isinstance(earlier, Pooled)):
+        return math.isclose(value, earlier, rel_tol=TOLERANCE)
+    if value.kind != earlier.kind or value.cells.keys() != earlier.cells.keys():
+        return False
+    return all(math.isclose(cell, earlier.cells[key], rel_tol=TOLERANCE) for key, cell in value.cells.items())
+
+
 class ReportedValues:
     """The history of one process's metrics, against which a `report` after the loop is compared.
 
@@ -43,7 +52,7 @@ class ReportedValues:
         self._sent: dict[str, tuple[int, float]] = {}  # the last example count and value of each metric
 
     def note_sent(self, validated: Validated) -> None:
-        self._sent |= {name: (validated.examples, float(value)) for name, value in validated.metrics.items()}
+        self._sent |= {name: (validated.examples, value) for name, value in validated.metrics.items()}
 
     def was_sent(self, name: str) -> bool:
         return name in self._sent
@@ -53,9 +62,7 @@ class ReportedValues:
         repeated = {}
         for name in validated.metrics.keys() & self._sent.keys() & self.published.keys():
             examples, earlier = self._sent[name]
-            value = validated.metrics[name]
-            both_undefined = math.isnan(value) and math.isnan(earlier)  # as for the AUC of a silo with one class
-            if examples == validated.examples and (both_undefined or math.isclose(value, earlier, rel_tol=TOLERANCE)):
+            if examples == validated.examples and _is_same_measurement(validated.metrics[name], earlier):
                 repeated[name] = self.published[name]
         return repeated
 
