@@ -51,9 +51,9 @@ def initial_model() -> dict[str, Any]:
     return {name: tensor.numpy() for name, tensor in Network().state_dict().items()}
 
 
-def train_one_round(module: Network, folder: Path, **task: Any) -> PlayedSilo:
+def train_one_round(module: Network, folder: Path, model: dict[str, Any] | None = None, **task: Any) -> PlayedSilo:
     silo = NotingSilo(**task)
-    silo.task, silo.checkpoints, silo.model = ScriptTask("initial"), folder, initial_model()
+    silo.task, silo.checkpoints, silo.model = ScriptTask("initial"), folder, model or initial_model()
     run = LoopRun(silo)
     for _ in run.rounds(range(1), module, 10, [], 1):
         module.step()
@@ -88,6 +88,14 @@ def test_another_replaced_buffer_gets_a_notice(tmp_path: Path, mean: float, from
     silo = train_one_round(module, tmp_path, starts_from_file=from_file)
     assert ["this silo's 'mean' with other values" in text for text in silo.remarks] == [True] * notices
     assert module.mean == 0
+
+
+@pytest.mark.parametrize(("own", "differs"), [([250000, 0.9, 0], True), ([250001, 0.1, 1e-7], False)])
+def test_a_large_value_hides_no_other_one_in_a_buffer(tmp_path: Path, own: list[float], differs: bool) -> None:
+    module = Network()
+    module.mean = torch.tensor(own)
+    silo = train_one_round(module, tmp_path, model=initial_model() | {"mean": np.float32([250000, 0.1, 0])})
+    assert bool(silo.remarks) == differs
 
 
 def test_a_client_trains_with_its_own_class_weights_and_does_not_send_them() -> None:

@@ -9,7 +9,7 @@ import numpy as np
 from umbel.script.client_link import ClientLink
 from umbel.script.weights import Named, Weights
 
-TOLERANCE = 1e-4  # of the largest value; constants such as a table of sines differ slightly between machines
+TOLERANCE = 1e-4  # relative; constants such as a table of sines differ slightly between machines
 BLOCK = 1 << 16  # values that are compared at once
 MAX_NAMES = 3
 REPLACED = (
@@ -40,6 +40,8 @@ def _differ(own: Any, received: Any) -> bool:
     for start in range(0, own.size, BLOCK):
         before = own.flat[start : start + BLOCK].astype(np.float64)
         after = received.flat[start : start + BLOCK].astype(own.dtype).astype(np.float64)
-        if np.abs(before - after).max() > TOLERANCE * np.abs(after).max():
+        sizes = np.abs(after)
+        # A value near 0 has the rounding error of its neighbors, but a large neighbor must not hide a difference.
+        if (np.abs(before - after) > TOLERANCE * np.maximum(sizes, min(1.0, sizes.max()))).any():
             return True
     return False
