@@ -154,6 +154,16 @@ def test_each_row_of_several_ranks_counts_once(parts: tuple[slice, slice]) -> No
     by_rank = [{"val_auc": [umbel.metrics.auc(Y[part], X[part])]} for part in parts]
     logged = LoggedMetrics(SimpleNamespace(gather=lambda own: by_rank))  # stands in for the ranks' process group
     totals = umbel.metrics.Totals()
-    totals.add(logged.merge_pooled(logged.gather_pooled(by_rank[0])))
+    totals.add(logged.merge_pooled(logged.gather_pooled(by_rank[0], rank_examples=4)))
     totals.add({"val_auc": umbel.metrics.auc([1, 1, 1], OTHER_X)})
     assert totals.result()["val_auc"] == pytest.approx(POOLED)
+
+
+@pytest.mark.essential
+def test_ranks_whose_own_counts_are_equal_are_added() -> None:
+    by_rank = [{"val_recall": [umbel.metrics.recall(labels, [0] * 4)]} for labels in ([1, 0, 0, 0], [0, 0, 0, 1])]
+    logged = LoggedMetrics(SimpleNamespace(gather=lambda own: by_rank))
+    totals = umbel.metrics.Totals()
+    totals.add(logged.merge_pooled(logged.gather_pooled(by_rank[0], rank_examples=4)))
+    totals.add({"val_recall": umbel.metrics.recall([1], [1])})
+    assert totals.result()["val_recall"] == pytest.approx(1 / 3)

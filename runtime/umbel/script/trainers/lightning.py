@@ -204,9 +204,10 @@ class LightningValidations:
         logged: dict[str, Any] = trainer.callback_metrics
         pooled = {key: self._pooled[key] for key in self._run.metrics.find_names(logged) if key in self._pooled}
         # Without ``sync_dist``, each rank has logged the mean of its own part.
-        if isinstance(getattr(trainer.val_dataloaders, "sampler", None), torch.utils.data.DistributedSampler):
+        sampler = getattr(trainer.val_dataloaders, "sampler", None)
+        if isinstance(sampler, torch.utils.data.DistributedSampler):
             logged = self._run.metrics.average_over_ranks(logged)
-            pooled = self._run.metrics.gather_pooled(pooled)
+            pooled = self._run.metrics.gather_pooled(pooled, rank_examples=len(sampler))
         return logged | self._run.metrics.merge_pooled(pooled)
 
     def _pool_metrics(self, trainer: Any) -> dict[str, float]:

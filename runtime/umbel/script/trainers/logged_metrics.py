@@ -9,10 +9,19 @@ from typing import Any
 from umbel.metrics import Totals
 from umbel.script.client_link import ClientLink
 from umbel.script.errors import ScriptError
+from umbel.sdk.metric_kinds.registry import get_kind
+from umbel.sdk.pooled import Pooled
 from umbel.sdk.reported_metrics import NotANumber, as_float
 
 PREFIXES = ("val_", "val/", "eval_")
 NO_METRICS = "the validation has none of the job's metrics; log val_loss, or val_NAME for a NAME in spec.metrics"
+
+
+def _count_examples(metric: float) -> int:
+    if not (isinstance(metric, Pooled) and metric.cells):
+        return 0
+    kind = get_kind(metric.kind)
+    return metric.rows or kind.size(kind.to_sums(metric.cells))
 
 
 class LoggedMetrics:
@@ -62,14 +71,20 @@ class LoggedMetrics:
             raise ScriptError("the ranks log different metrics; log those of the job at every rank")
         return {key: sum(values[key] for values in by_rank) / len(by_rank) for key in by_rank[0]}
 
-    def gather_pooled(self, parts: dict[str, list[float]]) -> dict[str, list[float]]:
-        """Returns the results of `umbel.metrics` that all ranks have logged, by key."""
+    def gather_pooled(self, parts: dict[str, list[float]], rank_examples: int) -> dict[str, list[float]]:
+        """Returns the results of `umbel.metrics` that all ranks have logged, by key.
+
+        Args:
+            rank_examples: The number of examples that each rank has validated.
+        """
         by_rank = self._client.gather(parts)
         gathered = {}
         for key, own in parts.items():
             of_ranks = [logged.get(key, []) for logged in by_rank]
             # If the script has gathered the predictions itself, every rank has the counts of the whole silo.
-            is_replicated = len({pickle.dumps(values) for values in of_ranks}) == 1
+            # Counts of just one rank's examples can be equal too, as when all predictions are negative.
+            are_equal = len({pickle.dumps(values) for values in of_ranks}) == 1
+            is_replicated = are_equal and sum(map(_count_examples, own)) != rank_examples
             gathered[key] = own if is_replicated else [value for values in of_ranks for value in values]
         return gathered
 
