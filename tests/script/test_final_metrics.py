@@ -147,3 +147,15 @@ def test_an_undefined_auc_is_repeated_only_with_the_same_counts(scores: list[flo
     reported.note_sent(Validated(2, {"auc": umbel.metrics.auc([0, 0], [0.1, 0.2])}))
     reported.published = {"auc": 0.9}
     assert reported.find_repeated(Validated(2, {"auc": umbel.metrics.auc([0, 0], scores)})) == expected
+
+
+def test_a_report_after_a_break_is_a_warning_while_the_iterator_lives(tmp_path: Path) -> None:
+    study = make_study(tmp_path, "    break\nreturned = script.report(30, loss=49)")
+    file = study.folder / "train.py"
+    file.write_text(
+        file.read_text().replace("for epoch in script", "for epoch in (bar := script").replace("=50):", "=50)):")
+    )
+    run = study.simulate("train.py", "{data}")
+    assert (run.outcome, run.model["w"].item()) == ("Complete", pytest.approx(1))
+    assert np.isnan(read_returned(run)["loss"])
+    assert "call `script.exchange()` before that `report`" in " ".join(run.warnings)

@@ -13,6 +13,7 @@ from contexts import make_context
 import umbel
 from umbel.client.loader import load
 from umbel.core.task_batch import JoinedJob
+from umbel.errors import CliError
 from umbel.script.checkpoint import KeptObjects
 from umbel.script.errors import ScriptError
 from umbel.script.loop_run import weights_of
@@ -295,3 +296,14 @@ for epoch in script.rounds(range(1), model, examples=100):
     output = " ".join("".join(capfd.readouterr()).split())
     assert "the script's validation: metric recall is released as a mean" in output
     assert "can reveal each silo's value" in output
+
+
+def test_a_second_report_is_refused_if_the_loop_goes_on(tmp_path: Path) -> None:
+    body = """
+for epoch in script.rounds(range(2), model, examples=100):
+    script.exchange()
+    script.report(20, loss=1.0)
+    script.report(20, loss=2.0)
+"""
+    with pytest.raises(CliError, match="`report` is called twice"):
+        simulate(tmp_path, body)

@@ -42,6 +42,7 @@ class EvaluatingRun(LoopRun):
                     number, item = later
                 self._epoch = Epoch.TRAINING
                 yield item  # type: ignore[misc]  # it is None only if there are no items
+                self._reject_second_report()
                 self._decline_unless_reported()
             if client.task.kind == "finish":
                 self._model.load()

@@ -105,6 +105,7 @@ class LoopRun(ScriptRun):
             self._body_has_ended = False
             yield item
             self._body_has_ended = True
+            self._reject_second_report()
             # A second `exchange` was taken for the closing round (see `_has_left_loop`), but the loop goes on.
             if self._stage is Stage.CLOSED:
                 raise ScriptError(SECOND_EXCHANGE)

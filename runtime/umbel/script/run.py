@@ -208,6 +208,7 @@ class ScriptRun(ABC):
         self._last_validation: tuple[bytes, Validated] | None = None  # with the digest of its model
         self._reported = ReportedValues()
         self._has_late_report = False  # `report` was called after the loop, without a closing round
+        self._has_second_report = False  # it was called twice for the current item
         self._optimizer_hooks = contextlib.ExitStack()
 
     @abstractmethod
@@ -454,7 +455,10 @@ class ScriptRun(ABC):
         if self._round:
             raise ScriptError(INSIDE_ROUND)
         if self._epoch is Epoch.REPORTED:
-            raise ScriptError("`report` is called twice for one item of `rounds`; give all metrics in one call")
+            # A `break` goes unnoticed while something, such as tqdm, refers to the generator of `rounds`. So this call
+            # counts as one after the loop, and is a mistake only if the loop goes on.
+            self._has_second_report = True
+            return self._report_after_loop(Validated(examples, convert_to_floats(metrics)))
         validated = Validated(examples, self._check_metrics("report", metrics))
         # Round 0 evaluates the initial model. No training in this process follows it, so it needs no pooled values.
         only_evaluates = self._client.task.kind == "evaluate" and self._client.task.round == 0
@@ -558,6 +562,11 @@ class ScriptRun(ABC):
     def _require_loop(self, function: str) -> None:
         if self._stage is not Stage.IN_LOOP:
             raise ScriptError(f"`{function}` is called outside the loop over `rounds`; move it inside")
+
+    def _reject_second_report(self) -> None:
+        """Call it when the loop's body has ended. Raises ScriptError if that body has called `report` twice."""
+        if self._has_second_report:
+            raise ScriptError("`report` is called twice for one item of `rounds`; give all metrics in one call")
 
     def _check_metrics(self, function: str, metrics: Mapping[str, Any]) -> dict[str, float]:
         """Returns the metrics as floats. Raises ScriptError for one that the job has not declared."""
