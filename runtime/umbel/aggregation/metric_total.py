@@ -9,11 +9,15 @@ from dataclasses import dataclass, field
 from fractions import Fraction
 
 from umbel.common.subgroups import Subgroups
+from umbel.privacy.counts import ACCURACY
 from umbel.sdk.metric_kinds.base import Details, Kind, to_float
-from umbel.sdk.metric_kinds.intervals import t_half_width
+from umbel.sdk.metric_kinds.intervals import t_half_width, wilson
 from umbel.sdk.metric_kinds.numbers import Mean
 from umbel.sdk.metric_kinds.registry import find_kind, get_kind
-from umbel.sdk.pooled import Pooled
+from umbel.sdk.pooled import MEAN, Pooled
+
+UNBOUNDED = (-math.inf, math.inf)
+SUM_ROUNDING = 1e-13  # the relative error that a silo's sum of equal floats may have
 
 
 @dataclass
@@ -83,9 +87,18 @@ class MetricTotal:
             return min(max(kind.value(self.cells), low), high)
         return to_float(self.total / self.examples)  # each silo's value was clipped already
 
-    def details(self, min_count: int, *, at_test_silos: bool = False) -> Details:
-        """Returns what is published beside a pooled metric's value: its interval, figures and further statistics."""
+    def details(
+        self, min_count: int, *, at_test_silos: bool = False, limits: tuple[float, float] = UNBOUNDED
+    ) -> Details:
+        """Returns what is published beside a pooled metric's value: its interval, figures and further statistics.
+
+        Args:
+            limits: The metric's declared range. At test silos, a value outside it has no details, which would
+                contradict the clipped value.
+        """
         kind = get_kind(*self.kinds)
+        if at_test_silos and not limits[0] <= kind.value(self.cells) <= limits[1]:
+            return {"clipped": True}
         details: Details = {}
         # Several labels for one example, such as pixels, are not independent, and one example could fill a cell.
         if kind.size(self.cells) == self.examples:
@@ -96,7 +109,28 @@ class MetricTotal:
                 details |= self._compute_t_interval(kind)
                 if statistics := kind.statistics(self.cells, min_count):
                     details["statistics"] = statistics
+        elif at_test_silos and (isinstance(kind, Mean) or kind.interval(self.cells, min_count)):
+            details["moreValues"] = True
         return details | kind.caveats(self.cells)
+
+    def describe_coverage(self, evaluated: int, min_count: int) -> Details:
+        """Returns the metric's own number of examples if it is below ``evaluated``, such as after missing values.
+
+        It says only that there are fewer if the difference would be a small count, or if the metric counts pairs.
+        """
+        if self.examples >= evaluated:
+            return {}
+        may_show = evaluated - self.examples >= min_count and get_kind(*self.kinds).is_additive
+        return {"examples": self.examples} if may_show else {"fewerExamples": True}
+
+    def choose_interval(self, name: str, value: float, details: Details) -> list[float]:
+        """Returns the interval to publish with the value, given its `details`; [] if there is none."""
+        if details.get("clipped"):
+            return []
+        of_kind: list[float] = details.get("interval", [])
+        of_share = accuracy_interval(name, value, self.examples)
+        # For a share of the examples, Wilson's interval is better than a mean's t interval.
+        return (of_share or of_kind) if MEAN in self.kinds else (of_kind or of_share)
 
     def _compute_t_interval(self, kind: Kind) -> Details:
         """Returns a mean's interval. Its half-width is rounded, so that it does not give the exact sum of squares."""
@@ -105,4 +139,19 @@ class MetricTotal:
         deviations = to_float(self.squares - Mean.squares_of_mean(self.cells))
         half_width = float(f"{t_half_width(self.examples, deviations):.2g}")
         interval = [kind.value(self.cells) + sign * half_width for sign in (-1, 1)]
-        return {"interval": interval} if all(map(math.isfinite, interval)) else {}
+        # Equal values say nothing about the uncertainty of their mean.
+        has_width = not math.isclose(interval[0], interval[1], rel_tol=SUM_ROUNDING)
+        return {"interval": interval} if has_width and all(map(math.isfinite, interval)) else {}
+
+
+def accuracy_interval(name: str, value: float, examples: int) -> list[float]:
+    """Returns Wilson's interval for the metric `accuracy`, which is a share of the examples; [] for any other."""
+    if name != ACCURACY or not 0 <= value <= 1:
+        return []
+    return [round(end, 3) for end in wilson(value * examples, examples)]
+
+
+def without_figures(details: Details) -> Details:
+    """Returns the further statistics and the caveats among a metric's details, without its interval and counts."""
+    keys = ("statistics", "labels", "omittedLabels", "clipped", "moreValues", "examples", "fewerExamples")
+    return {key: details[key] for key in keys if key in details}
