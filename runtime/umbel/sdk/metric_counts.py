@@ -5,6 +5,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from typing import Any, Literal
 
 import numpy as np
@@ -31,6 +34,8 @@ SCAN_AXES = 4  # cases, and three of space
 NOT_FINITE = "a value is not finite; leave such examples out"
 MULTI_LABEL_METRICS = (*curves.MEASURES, "precision", "recall", "f1")
 
+_is_subset = ContextVar("is_subset", default=False)
+
 
 class NotFinite(UmbelError, ValueError):
     """A metric has got a NaN or an infinity. Under DP-SGD, that must not fail the evaluation of the other examples."""
@@ -48,17 +53,30 @@ def _suggest_multilabel(name: str) -> str:
     return "; for the mean over labels that each have a column, give multilabel=True" * (name in MULTI_LABEL_METRICS)
 
 
+@contextmanager
+def measuring_subsets() -> Iterator[None]:
+    """Skips the checks for columns, channels and one-hot labels, for rows of arrays that have passed them as a whole.
+
+    A few rows can look like one of those mistakes by chance.
+    """
+    token = _is_subset.set(True)
+    try:
+        yield
+    finally:
+        _is_subset.reset(token)
+
+
 def require_one_column(name: str, labels: Any) -> None:
     """For a column of each label or target, scikit-learn averages over the columns. That is not the value of all cells
     together."""
-    if np.squeeze(as_array(labels)).ndim == 2:
+    if not _is_subset.get() and np.squeeze(as_array(labels)).ndim == 2:
         remedy = "make one metric of each, or call .ravel() to measure all cells together"
         raise input_error(name, f"the labels or targets have several columns; {remedy}{_suggest_multilabel(name)}")
 
 
 def _not_one_hot(name: str, labels: Any) -> None:
     array = as_array(labels)
-    for axis in (1, -1) if array.ndim > 1 and array.size else ():
+    for axis in (1, -1) if array.ndim > 1 and array.size and not _is_subset.get() else ():
         # The total is compared first, because that needs no memory.
         possible = array.shape[axis] > 1 and np.count_nonzero(array) * array.shape[axis] == array.size
         if possible and (np.count_nonzero(array, axis) == 1).all() and array.max() == 1:
@@ -152,7 +170,7 @@ def by_class(name: str, labels: Any, predictions: Any, label: Label, *, multilab
     if binary_mean and not one_image:
         require_one_column(name, labels)
     _not_one_hot(name, labels)
-    if binary_mean and labels.ndim > SCAN_AXES and min(labels.shape[1:]) > 1:
+    if binary_mean and labels.ndim > SCAN_AXES and min(labels.shape[1:]) > 1 and not _is_subset.get():
         remedy = "make one metric of each channel, as of labels[:, 0], or use dice_by_case"
         raise input_error(name, f"the masks have channels, and {label!r} is a mean over classes; {remedy}")
     return Pooled.of(kind, dict(cells))

@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 
 from umbel.common.subgroups import MAX_LEVELS, MISSING
 from umbel.sdk.arrays import as_array
-from umbel.sdk.metric_counts import as_numbers, input_error
+from umbel.sdk.metric_counts import as_numbers, input_error, measuring_subsets
 from umbel.sdk.metric_kinds.registry import get_kind
 from umbel.sdk.pooled import Pooled
 
@@ -48,7 +48,8 @@ def measure_subgroups(
         subgroups[variable] = {}
         for level, mask in _split(variable, values).items():
             rows = np.flatnonzero(mask)
-            part = measure(rows)
+            with measuring_subsets():
+                part = measure(rows)
             if part.cells:
                 part.rows = min(len(rows), part.rows or get_kind(part.kind).size(part.cells))
                 subgroups[variable][level] = part
@@ -120,5 +121,5 @@ def _name_level(value: Any) -> str:
     if isinstance(value, bool):
         return str(value).lower()
     if isinstance(value, Real) and float(value).is_integer():
-        return f"{value:.0f}"
+        return f"{value:z.0f}"
     return (value.decode(errors="replace") if isinstance(value, bytes) else str(value)) or MISSING
