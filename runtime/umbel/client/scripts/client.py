@@ -157,6 +157,10 @@ class ScriptClient(Client):
         try:
             with contextlib.closing(self._start(sample, ctx, UserProcess(StartedBy.SERVER), None)) as process:
                 process.ask(task, {}, take, StepCounter())
+                # A script without a loop runs to its end, so that a second `report` is found before the job starts.
+                if reported := process.started.reported:
+                    own = {name: float(value) for name, value in reported.metrics.items()}
+                    process.ask(ScriptTask("finish", metrics=list(own), published=own), {}, take, StepCounter())
         except Unsupported as error:
             raise Unsuitable(f"spec.app.script: {error}") from None
         return process
