@@ -230,7 +230,8 @@ class Attempt(TrainingTask):
             if self._needs_absent_members(settings, membership):
                 return None
             return Verdict(commit=False, reason=self._name_shortage(self.accepted, reasons.QUORUM_LOST), deadline=False)
-        if self.ended and self.training:  # the others' scripts may still end, or fail
+        ends_evaluation = self.is_ending and not settings.total  # which is attempted only once
+        if (self.ended or ends_evaluation) and self.training:  # the others' scripts may still end, or fail
             return None
         reachable = self.accepted + len(self.training)
         if reachable < self.quorum or self.accepted_examples + self.awaited_examples < settings.min_examples:

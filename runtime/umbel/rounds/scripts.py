@@ -104,6 +104,8 @@ def have_ended(state: State, attempt: Attempt) -> bool:
     """Whether an attempt without a commit shows that the training is over, so that repeating it is of no use."""
     if not (attempt.ended or attempt.is_ending):
         return False
+    if attempt.is_ending and state.job.spec.only_evaluates:  # the results stand, whatever a script does after them
+        return True
     counted = [member for silo, member in attempt.cohort.items() if silo not in state.membership.outside_quorum]
     ended = sum(member.reason == DONE for member in counted)
     is_last_try = state.saved.abandoned + 1 >= state.settings.max_consecutive_abandoned
