@@ -14,6 +14,7 @@ from umbel.manifest.preparation import with_result
 from umbel.manifest.read import with_rounds
 from umbel.rounds.reasons import (
     DEADLINE_EXCEEDED,
+    NOTHING_EVALUATED,
     PREFLIGHT_FAILED,
     SCRIPTS_ENDED,
     SOME_SCRIPTS_ENDED,
@@ -58,7 +59,7 @@ def try_again(run: RunDirectory, job: FederatedJob) -> None:
     state = _stored_state(run)
     saved = SavedState.from_json(state["engine"]) if state else SavedState()
     has_time_again = saved.reason == DEADLINE_EXCEEDED and job.spec.active_deadline_seconds > saved.active_seconds
-    if saved.reason not in (TOO_MANY_ABANDONED, PREFLIGHT_FAILED) and not has_time_again:
+    if saved.reason not in (TOO_MANY_ABANDONED, PREFLIGHT_FAILED, NOTHING_EVALUATED) and not has_time_again:
         return
     result = kept_result(run.server_state)
     if result is not None and not saved.committed and not has_time_again:
