@@ -43,7 +43,7 @@ def report_command(directory: Path, energy: Path | None, out: Path | None, folde
     if folder is not None and (directory / compare_page.PAGE).exists():
         if out or energy:
             raise CliError(f"--out, --energy: {directory} is a comparison, which can only be exported; leave them out")
-        click.echo("\n".join(map(str, export_comparison(_read_comparison(directory), folder))))
+        _list_export(export_comparison(_read_comparison(directory), folder), folder)
         return 0
     run = RunDirectory.open(directory)
     if folder is not None:
@@ -54,9 +54,21 @@ def report_command(directory: Path, energy: Path | None, out: Path | None, folde
             paths = export(program_results.read(run), folder)
         else:
             raise CliError(f"--export: {directory} has no result of an analysis or of an evaluation; leave it out")
-        click.echo("\n".join(map(str, paths)))
+        _list_export(paths, folder)
     click.echo(write_report(run, out, energy))
     return 0
+
+
+def _list_export(paths: list[Path], folder: Path) -> None:
+    """Prints the exported files, and warns about other tables and figures, which a reader would take for this run's."""
+    click.echo("\n".join(map(str, paths)))
+    written = {path.name for path in paths}
+    others = sorted(
+        path.name for path in folder.iterdir() if path.suffix in (".csv", ".svg") and path.name not in written
+    )
+    if others:
+        fault = f"{folder} also has files that are not from this export: {', '.join(others)}"
+        click.echo(f"warning: {fault}; remove them, or export to a new folder", err=True)
 
 
 def _read_comparison(directory: Path) -> compare_page.ComparisonTables:

@@ -12,6 +12,7 @@ from umbel.aggregation.gains import Gain
 from umbel.analytics.report.drawing import ReportFigure
 from umbel.analytics.report.export import encode_csv, encode_svg, write_files
 from umbel.analytics.report.wording import ReportTable
+from umbel.common import job_states
 from umbel.errors import CliError
 from umbel.report import by_silo, forest_plot, gains, models
 from umbel.report.compare_page import SITES_NOTE, ComparisonTables
@@ -49,6 +50,8 @@ def export_training(report: Report, folder: Path, job: object) -> list[Path]:
         *_export_metrics(records, label_metrics(records, report.model_record)),
         *_export_by_silo(records, report.initial),
     ]
+    if not files and report.outcome == job_states.FAILED:
+        raise CliError(f"--export: {job} has failed ({report.reason}), and has no result of an evaluation")
     if not files:
         raise CliError(f"--export: {job} has no result of an analysis or of an evaluation; leave the option out")
     return _write_with_notes(files, folder)
@@ -108,7 +111,9 @@ def _export_test_silos(report: Report) -> Iterator[ExportedFile]:
 
 def _export_numbers(name: str, rows: Table, notes: Sequence[str]) -> ExportedFile:
     def format_cell(cell: object) -> str:
-        return f"{cell:.6g}" if isinstance(cell, float) else "" if cell is None else str(cell)
+        if isinstance(cell, float):  # a large mean can differ from the ends of its interval only in the decimals
+            return f"{cell:.6g}" if abs(cell) < 1 else f"{round(cell, 6):.15g}"
+        return "" if cell is None else str(cell)
 
     return _export_table(name, [[format_cell(cell) for cell in row] for row in rows], notes)
 
