@@ -26,7 +26,7 @@ IN_NO_SILO = "no silo has a value with spec.privacy.minExamples examples, and as
 
 
 def explain_withheld(job: FederatedJob, record: RoundRecord, reasons: Mapping[str, str]) -> dict[str, str]:
-    """Returns a cause for each metric that the job has to warn about, given `ReleasedMetrics.reasons`."""
+    """Returns a cause for each metric or subgroup variable to warn about, given `ReleasedMetrics.reasons`."""
     spec = job.spec
     causes = {name: CODE_FAULTS[reason] for name, reason in reasons.items() if reason in CODE_FAULTS}
     if not (spec.only_evaluates and record.external["silos"]):
@@ -40,6 +40,11 @@ def explain_withheld(job: FederatedJob, record: RoundRecord, reasons: Mapping[st
     for name in wanted - published - causes.keys():
         reason = reasons.get(name, BELOW_MIN_COHORT)
         causes[name] = THRESHOLDS[reason] if is_pooled else IN_NO_SILO
+        if reason == BELOW_MIN_COHORT and spec.results.by_silo and is_pooled:
+            causes[name] += " that rests on spec.privacy.minExamples examples"
         if reason == BELOW_MIN_COHORT and spec.privacy.secure_aggregation == "Quorum":
             causes[name] += AFTER_DROPOUTS
+    for variable, rows in record.subgroups.items():
+        if "withheld" in rows:
+            causes[f"the subgroups of {variable}"] = rows["withheld"]
     return causes

@@ -102,7 +102,8 @@ def test_rows_that_lack_a_silo_are_withheld(masks):
 
 @pytest.mark.parametrize(("silos", "expected"), [(1, [["w"], ["x"]]), (2, []), (3, [["w"], ["x"]])])
 def test_rows_need_the_overall_value(silos, expected):
-    assert release([silo(w=20, x=20)] * silos, results=RESULTS | {"bySilo": True}).rows() == expected
+    without_value = [silo(w=5)] * (silos == 2)  # two silos alone are rejected
+    assert release([silo(w=20, x=20)] * silos + without_value, results=RESULTS | {"bySilo": True}).rows() == expected
 
 
 def test_the_threshold_counts_patients_and_not_their_pixels():
@@ -189,3 +190,36 @@ def test_a_metric_that_does_not_fit_the_job(rules, examples, message):
 def test_bad_manifests(settings, message):
     with pytest.raises(JobError, match=message):
         make_job(3, **settings)
+
+
+@pytest.mark.parametrize(
+    ("function", "labels", "options", "expected"),
+    [
+        (metrics.rmse, np.arange(48).reshape(3, 4, 4), {}, 0),
+        (metrics.auc, np.arange(48).reshape(3, 4, 4) % 2, {}, 1),
+        (metrics.f1, np.array([[0, 1, 2], [2, 1, 0], [1, 1, 0], [0, 1, 1]]), {"label": "macro"}, 1),
+        (metrics.f1, np.array([[1, 1, 0], [1, 1, 1], [0, 1, 0]]), {}, 1),
+        (metrics.f1, np.r_[[2] * 32, [0, 1] * 8].reshape(3, 2, 2, 2, 2), {"label": "macro"}, 1),
+    ],
+)
+def test_a_small_level_is_not_mistaken_for_columns_or_one_hot_labels(function, labels, options, expected):
+    levels = ["w", "w", *[None] * (len(labels) - 2)]
+    split = metrics.by_subgroup(function, labels, labels, groups={"g": levels}, **options)
+    assert split.subgroups["g"]["missing"] == expected
+    with pytest.raises(ValueError, match="several columns"):
+        metrics.by_subgroup(metrics.rmse, np.eye(2), np.eye(2), groups={"g": ["w", "x"]})
+
+
+def test_negative_zero_is_the_level_zero():
+    split = metrics.by_subgroup(metrics.mean, [1, 3], groups={"g": np.round([-0.2, 0.1])})
+    assert split.subgroups == {"g": {"0": 2}}
+
+
+def test_subgroups_of_fewer_silos_than_min_cohort_are_rejected():
+    with pytest.raises(JobError, match="has 2 silos, fewer than"):
+        make_job(2, results={"bySilo": True, **RESULTS})
+
+
+def test_a_withheld_variable_is_a_warning():
+    assert release([silo(w=20)] * 3, results=RESULTS).warnings.keys() == {"the subgroups of g"}
+    assert release([silo(w=20, x=20)] * 3, results=RESULTS).warnings == {}

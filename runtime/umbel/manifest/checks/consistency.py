@@ -276,6 +276,9 @@ def _subgroups(spec: Spec) -> Iterator[Fault]:
     subgroups = spec.results.subgroups or {}
     if subgroups and not spec.only_evaluates:
         yield Fault(path, "is only for an evaluation job", "give every silo role: Evaluate, or leave it out")
+    elif subgroups and 1 < len(spec.silos) < spec.privacy.min_cohort:
+        fault = f"needs a pooled result, but the job has {len(spec.silos)} silos, fewer than spec.privacy.minCohort"
+        yield Fault(path, fault, "add silos, lower minCohort, or run a job with results.bySilo for each silo")
     if sum(map(len, subgroups.values())) > MAX_LEVELS:
         yield Fault(path, f"has more than {MAX_LEVELS} levels in total", "merge levels, or leave a variable out")
     if any(MISSING in levels for levels in subgroups.values()):
