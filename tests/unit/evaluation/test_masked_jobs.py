@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from unit.operator.agent.silo import client, site_file
 from unit.secure_aggregation.pinned_silos import Silo, all_keys
 
 from umbel.aggregation.blur import Blur
@@ -12,6 +13,8 @@ from umbel.client.privacy.protection import Protection
 from umbel.privacy.terms import JobTerms
 from umbel.secure_aggregation.training import mask_evaluation
 from umbel.wire import umbel_pb2 as pb
+from umbel_operator.agent.approval_page.disclosure import leaving, limits
+from umbel_operator.agent.values.request import request_of
 from umbel_operator.hub.planning.agent_needs import agent_too_old, list_agent_needs
 from umbel_operator.hub.planning.versions import image_too_old
 
@@ -78,3 +81,14 @@ def test_earlier_releases_wait_only_for_the_new_features():
     assert not agent_too_old("0.8.0", list_agent_needs(make_job(3)))
     refusal = "spec.privacy.secureAggregation: does not work with these silos, as nothing would be masked; leave it out"
     assert "does not know secure aggregation in an evaluation job" in image_too_old(refusal)
+
+
+def test_the_data_owner_is_told_about_scores_and_subgroups_but_not_updates():
+    terms = JobTerms.of(make_job(3, masks="Everyone", results={"subgroups": {"sex": ["female", "male"]}}))
+    site = site_file(silo="a")
+    leaves = {row.label: row.words for row in leaving(terms, site, request_of(client(terms=terms.text)))}
+    assert "only tests the model" in leaves["Model updates"]
+    assert "one person's score, outcome and groups" in leaves["Subgroups"]
+    titles = {row.label for row in limits(terms, site)}
+    assert "Scores" in titles
+    assert not titles & {"Updates", "The model"}

@@ -225,6 +225,11 @@ def limits(terms: JobTerms | None, site: SiteFile) -> Iterator[Statement]:
     if terms is not None and terms.program:
         words = "Sums can reveal single rows to the hub, such as when two sums differ by one row, or in boosted trees."
         yield Statement("Sums", words)
+    elif terms is not None and terms.only_evaluates(site.silo):
+        words = "A metric such as the AUC is sent as a histogram of scores by outcome, in which a bin can hold one row."
+        if terms.is_masked_evaluation:
+            words += " The sum over the silos hides which silo a row is from, but not its score and outcome."
+        yield Statement("Scores", words)
     elif noise is None or noise.unit == "Member":
         words = "Updates, and their sums, can let the hub reconstruct rows." if masks else HUB_READS
         yield Statement("Updates", words)
