@@ -246,6 +246,7 @@ bench: .venv/.frameworks  ## measure speed and memory; see docs/reference/perfor
 	$(PY) benchmarks/scripts.py
 	$(PY) benchmarks/second_device.py
 	$(PY) benchmarks/segmentation.py
+	$(PY) benchmarks/pooled_metrics.py
 	$(PY) benchmarks/dp_sgd.py
 	$(PY) benchmarks/slow_links.py
 	$(PY) benchmarks/entrance.py
