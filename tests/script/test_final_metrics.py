@@ -159,3 +159,27 @@ def test_a_report_after_a_break_is_a_warning_while_the_iterator_lives(tmp_path: 
     assert (run.outcome, run.model["w"].item()) == ("Complete", pytest.approx(1))
     assert np.isnan(read_returned(run)["loss"])
     assert "call `script.exchange()` before that `report`" in " ".join(run.warnings)
+
+
+WITH_TEST_SILO = ["silo-1", {"name": "silo-2", "dataset": "silo-2", "role": "Evaluate"}, "silo-3"]
+FINAL_REPORT = "returned = script.report(40 - 10 * n, test_loss=49 * n)"
+
+
+@pytest.mark.parametrize(
+    ("command", "best", "ending", "expected"),
+    [
+        ("run", 1, FINAL_REPORT, {"test_loss": 98}),
+        ("simulate", 2, FINAL_REPORT, {"loss": 1, "test_loss": 98}),
+        ("simulate", 1, "returned = {}", {"loss": 2}),
+        ("simulate", 1, "returned = {}; assert n != 2", {"loss": 2}),
+    ],
+    ids=["changed", "unchanged", "without a report", "failing"],
+)
+def test_a_test_silo_evaluates_the_closing_round(
+    tmp_path: Path, command: str, best: int, ending: str, expected: dict[str, float]
+) -> None:
+    study = make_study(tmp_path, f"model['w'][:] = models[{best}]; script.exchange(); {ending}")
+    run = getattr(study, command)("train.py", "{data}", metrics=METRICS, silos=WITH_TEST_SILO)
+    history = [json.loads(line) for line in next(run.path.rglob("history.jsonl")).read_text().splitlines()]
+    (closing,) = [record for record in history if "closing" in record]
+    assert closing["external"]["metrics"] == pytest.approx(expected)

@@ -15,6 +15,8 @@ from commands import umbel
 from safetensors.numpy import load_file
 from sklearn.metrics import roc_auc_score
 
+from .study import Study
+
 pytestmark = pytest.mark.frameworks
 
 PAGE = Path(__file__).parents[2] / "docs/train/scripts.md"
@@ -64,3 +66,50 @@ def test_the_guide_on_early_stopping_keeps_the_best_model(tmp_path: Path, decide
     assert max(record.get("auc", 0) for record in history) == pytest.approx(validation, abs=1e-3)
     if decider == "script":
         assert history[-1] == pytest.approx({"test_auc": test}, abs=1e-3)
+
+
+LIGHTNING_SETUP = """
+import lightning
+import torch
+from lightning.pytorch.callbacks import EarlyStopping, ModelCheckpoint
+from torch.utils.data import DataLoader, TensorDataset
+
+from umbel import metrics, script
+
+
+class Classifier(lightning.LightningModule):
+    def __init__(self):
+        super().__init__()
+        self.bias = torch.nn.Parameter(torch.zeros(1))
+
+    def training_step(self, batch):
+        return self.predict_step(batch).mean()
+
+    def validation_step(self, batch):
+        self.log("val_auc", metrics.auc(batch[1], batch[0]))
+
+    def predict_step(self, batch):
+        return batch[0] + self.bias
+
+    def configure_optimizers(self):
+        return torch.optim.SGD(self.parameters(), lr=0.1)
+
+
+model = Classifier()
+test_labels = torch.tensor([0, 1, 0, 1])
+train_loader = validation_loader = DataLoader(TensorDataset(test_labels.float(), test_labels), 4)
+test_loader = DataLoader(TensorDataset(torch.tensor([0.0, 1.0, 2.0, 3.0]), test_labels), 4)
+"""
+
+
+@pytest.mark.process
+def test_the_lightning_recipe_gives_a_test_silo_its_test_metrics(tmp_path: Path) -> None:
+    page = PAGE.with_name("early-stopping.md").read_text("utf-8")
+    recipe = re.findall(r"```python\n(.*?)```", page, re.DOTALL)[1]
+    study = Study(tmp_path, [1, 2])
+    (study.folder / "train.py").write_text(LIGHTNING_SETUP + recipe)
+    silos = ["silo-1", {"name": "silo-2", "dataset": "silo-2", "role": "Evaluate"}]
+    run = study.simulate("train.py", "{data}", silos=silos, metrics=[{"name": "auc"}, {"name": "test_auc"}])
+    assert (run.outcome, list(run.warnings)) == ("Complete", [])
+    closing = json.loads(next(run.path.rglob("history.jsonl")).read_text().splitlines()[-1])
+    assert closing["external"]["metrics"] == {"test_auc": 0.75}  # 3 of the 4 pairs are in the right order

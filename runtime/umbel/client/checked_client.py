@@ -314,6 +314,7 @@ class CheckedClient(Caller):
     def _batch(self, task: TaskRequest, state: State) -> TaskBatch:
         self._task = task
         self.published = task.published
+        self.closing_round = task.closing_round
         named = (self._broadcast, task.version, task.round, [self._info.silo], [1.0], task.strategy_parameters, [state])
         return TaskBatch(*named, training_loss=task.training_loss, buffer_values=task.buffer_values)
 

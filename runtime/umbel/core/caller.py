@@ -74,6 +74,7 @@ class Caller(ABC):
 
     in_place = False
     published: Mapping[str, float] = {}  # the last value of each metric, if the job has a script
+    closing_round: int = 0  # 0 until the scripts' closing round is committed
 
     def __init__(self, job: JoinedJob, working: Bytes, *, follows: bool = False) -> None:
         self.job = job
@@ -286,6 +287,7 @@ class Caller(ABC):
         job = self.job
         silo = batch.silos[index]
         call = Call(counter, additions or GradientAdditions(), job.local_parameters, job=job, published=self.published)
+        call.closing_round = self.closing_round
         if job.weight or job.weights or job.single_updates:
             call.weight = job.weights.get(silo, job.weight)
             call.single_updates = job.single_updates

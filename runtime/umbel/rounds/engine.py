@@ -132,6 +132,12 @@ class Engine:
         return self._state.membership.quorum_member_count()
 
     @property
+    def closing_round(self) -> int:
+        """The scripts' closing round once it is committed; otherwise 0."""
+        saved = self._state.saved
+        return saved.closing_round if saved.is_closed else 0
+
+    @property
     def total(self) -> int:
         return self._state.settings.total
 

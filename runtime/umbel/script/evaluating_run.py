@@ -12,8 +12,8 @@ from typing import Any, TypeVar
 
 from umbel.script.errors import ScriptError
 from umbel.script.loop_run import SECOND_LOOP, LoopRun, weights_of
-from umbel.script.messages import Nothing, Validated
-from umbel.script.run import Epoch, Stage
+from umbel.script.messages import Nothing
+from umbel.script.run import Epoch
 from umbel.sdk.loaders import length_of
 
 T = TypeVar("T")
@@ -33,7 +33,7 @@ class EvaluatingRun(LoopRun):
         numbered = enumerate(items, 1)
         number, item = next(numbered, (0, None))  # 0 if there are no items
         with self._in_loop():
-            while number and client.task.kind == "evaluate":
+            while number and self._has_model_to_test:
                 # With every=5, the model of round 3 belongs to item 15. A job without rounds evaluates a finished
                 # model as round 0, which belongs to the last item.
                 target = client.task.round * every or length or 1
@@ -44,7 +44,7 @@ class EvaluatingRun(LoopRun):
                 yield item  # type: ignore[misc]  # it is None only if there are no items
                 self._reject_second_report()
                 self._decline_unless_reported()
-            if client.task.kind == "finish":
+            if client.task.kind == "finish" or self._closing_answer is not None:
                 self._model.load()
 
     def may_only_report(self) -> bool:
@@ -52,7 +52,7 @@ class EvaluatingRun(LoopRun):
 
     def _decline_unless_reported(self) -> None:
         if self._epoch is not Epoch.REPORTED:
-            self._client.answer(Nothing())
+            self._answer_evaluations(Nothing())
 
     def steps(self, loader: Iterable[T]) -> Iterator[T]:
         self._require_loop("steps")
@@ -60,19 +60,13 @@ class EvaluatingRun(LoopRun):
 
     def exchange(self, metrics: Mapping[str, Any]) -> bool:
         if self._has_left_loop():
-            self._stage = Stage.CLOSED
-            # The others' closing round has changed nothing if its model is the one that was validated last.
-            self._closed_unchanged = self._client.task.kind == "evaluate" and self._model.has_loaded_task_model()
+            self._close_as_test_silo()
         else:
             self._require_loop("exchange")
         self._epoch = Epoch.EXCHANGED
         self._model.load()
         return True
 
-    def _answer_evaluations(self, answer: Validated | Nothing) -> None:
-        """Answers only one task. The next evaluation is that of another model, which the next item validates."""
-        if self._client.task.kind == "evaluate":
-            self._client.answer(answer)
-
     def end(self) -> None:
+        self.send_closing_answer()
         self._client.send(Nothing(ended=True))

@@ -50,6 +50,7 @@ class ScriptTask:
         saved: What the script has saved with the last committed round. Only its first task has it.
         metrics: The names that the job has declared.
         published: The last published value of each metric.
+        closing_round: The job's closing round once it is committed; otherwise 0.
         share: The part of its steps for which a simulated silo has time.
         most_steps: If not 0, the training stops after so many steps.
         parameters: Those of the strategy.
@@ -71,6 +72,7 @@ class ScriptTask:
     saved: Checkpoint | None = None
     metrics: Collection[str] = ()
     published: Mapping[str, float] = field(default_factory=dict)
+    closing_round: int = 0
     share: float = 1.0
     most_steps: int = 0
     strategy: str = ""

@@ -209,6 +209,9 @@ class ScriptRun(ABC):
         self._reported = ReportedValues()
         self._has_late_report = False  # `report` was called after the loop, without a closing round
         self._has_second_report = False  # it was called twice for the current item
+        # In a test silo:
+        self._closing_answer: Validated | Nothing | None = None  # see `_answer_as_test_silo`
+        self._answered_digest = b""  # that of the model in the last evaluation that was answered
         self._optimizer_hooks = contextlib.ExitStack()
 
     @abstractmethod
@@ -279,6 +282,7 @@ class ScriptRun(ABC):
 
     def end(self) -> None:
         """Tells the client that the script has ended, with a notice if its last change of the weights was not sent."""
+        self.send_closing_answer()
         with contextlib.suppress(ScriptError):  # it may have taken the model apart
             if self._model.has_changed():
                 closed_too_late = self._stage is Stage.CLOSED and self._client.task.kind == "finish"
@@ -468,7 +472,8 @@ class ScriptRun(ABC):
             self.send_validation(validated)
         # The script now holds the task after the evaluation, which has brought the pooled values.
         pooled = self._get_published(metrics)
-        if not only_evaluates:
+        # After the closing round, tasks have only that round's values, so a restarted test silo lacks the others.
+        if not (only_evaluates or self._client.task.closing_round):
             for name in metrics.keys() - self._reported.published.keys():
                 self._client.remark(f"unpublished {name}", UNPUBLISHED.format(name))
         return pooled
@@ -503,6 +508,8 @@ class ScriptRun(ABC):
         is_awaited = self._client.task.kind == "evaluate"
         if self.is_test_silo and not is_awaited:  # its loop has validated every model, including the closing round's
             return {name for name in names if not self._reported.was_sent(name)}, "second report"
+        if self._closing_answer is not None:  # a trainer's setting may have taken the closing round, without `exchange`
+            self._close_as_test_silo()
         if self._stage is not Stage.CLOSED:
             self._has_late_report = True
             return set(), "late report"
@@ -550,12 +557,53 @@ class ScriptRun(ABC):
 
     def _answer_evaluations(self, answer: Validated | Nothing) -> None:
         """Gives the answer to each attempt at evaluating the loaded model, and declines those of other models."""
+        if self.is_test_silo:
+            self._answer_as_test_silo(answer)
+            return
         while self._client.task.kind == "evaluate":
             self._client.answer(answer if self._model.has_loaded_task_model() else Nothing())
 
     def _get_published(self, names: Iterable[str]) -> dict[str, float]:
         self._reported.published |= self._client.task.published
         return {name: self._reported.published.get(name, math.nan) for name in names}
+
+    # ---- in a test silo
+
+    def _answer_as_test_silo(self, answer: Validated | Nothing) -> None:
+        """Answers only one task, since a test silo's next evaluation is that of another model.
+
+        If the loop's validation of the closing round lacks one of the job's metrics, a `report` after the loop may
+        follow. So that answer is held back, the loop ends, and the answer is sent only if no such report replaces it.
+        """
+        task = self._client.task
+        if task.kind != "evaluate":
+            return
+        is_complete = isinstance(answer, Validated) and answer.metrics.keys() >= set(task.metrics)
+        if self._closing_answer is not None:
+            answer = answer if isinstance(answer, Validated) else self._closing_answer
+            self._closing_answer = None
+        elif self._stage is Stage.IN_LOOP and 0 < task.closing_round == task.round and not is_complete:
+            self._closing_answer = answer
+            return
+        self._answered_digest = task.digest
+        self._client.answer(answer)
+
+    @property
+    def _has_model_to_test(self) -> bool:
+        """Whether the loop of a test silo has to validate another model."""
+        return self._client.task.kind == "evaluate" and self._closing_answer is None
+
+    def _close_as_test_silo(self) -> None:
+        """Prepares for the `report` after the closing round, in which a test silo has no part."""
+        task = self._client.task
+        self._stage = Stage.CLOSED
+        self._epoch = Epoch.EXCHANGED
+        self._closed_unchanged = task.kind == "evaluate" and task.digest == self._answered_digest
+
+    def send_closing_answer(self) -> None:
+        """Sends the answer that a test silo has held back, if there is one. Call it when the script ends or fails."""
+        if self._closing_answer is not None:
+            self._answer_as_test_silo(self._closing_answer)
 
     # ---- checks
 

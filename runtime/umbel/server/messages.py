@@ -190,6 +190,7 @@ def committed(coordinator: Coordinator, silo: str) -> pb.Committed:
     receipt, round = coordinator.receipts.of(silo)
     recorder = coordinator.recorder
     notice = pb.Committed(receipt=receipt, round=round, best_round=recorder.best_round, published=recorder.published)
+    notice.closing_round = coordinator.engine.closing_round
     notice.pooled_round, values = recorder.pooled
     notice.pooled.update(values)
     return notice

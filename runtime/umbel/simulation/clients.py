@@ -40,6 +40,7 @@ class Clients(ABC):
     batch = 1
     partitions: Sequence[str] = ()
     published: Mapping[str, float] = {}  # see `Caller`
+    closing_round: int = 0  # the same
 
     def __init__(self, plan: SimulationPlan, job: JoinedJob) -> None:
         self.plan = plan

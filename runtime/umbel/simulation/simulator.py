@@ -324,6 +324,7 @@ class Simulator:
                 self.silos.open_attempt()
             case do.OpenEvaluation():
                 self.measured = {}
+                self.clients.closing_round = self._coordinator.engine.closing_round
             case do.CountEvaluation():
                 self.silos.evaluated(action.silo)
             case do.CloseEvaluation():

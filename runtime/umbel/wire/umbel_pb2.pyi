@@ -388,7 +388,7 @@ class ModelDifference(_message.Message):
     def __init__(self, base: _Optional[str] = ..., digest: _Optional[str] = ...) -> None: ...
 
 class Committed(_message.Message):
-    __slots__ = ("receipt", "round", "best_round", "published", "pooled", "pooled_round")
+    __slots__ = ("receipt", "round", "best_round", "published", "pooled", "pooled_round", "closing_round")
     class PublishedEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -409,13 +409,15 @@ class Committed(_message.Message):
     PUBLISHED_FIELD_NUMBER: _ClassVar[int]
     POOLED_FIELD_NUMBER: _ClassVar[int]
     POOLED_ROUND_FIELD_NUMBER: _ClassVar[int]
+    CLOSING_ROUND_FIELD_NUMBER: _ClassVar[int]
     receipt: int
     round: int
     best_round: int
     published: _containers.ScalarMap[str, float]
     pooled: _containers.ScalarMap[str, float]
     pooled_round: int
-    def __init__(self, receipt: _Optional[int] = ..., round: _Optional[int] = ..., best_round: _Optional[int] = ..., published: _Optional[_Mapping[str, float]] = ..., pooled: _Optional[_Mapping[str, float]] = ..., pooled_round: _Optional[int] = ...) -> None: ...
+    closing_round: int
+    def __init__(self, receipt: _Optional[int] = ..., round: _Optional[int] = ..., best_round: _Optional[int] = ..., published: _Optional[_Mapping[str, float]] = ..., pooled: _Optional[_Mapping[str, float]] = ..., pooled_round: _Optional[int] = ..., closing_round: _Optional[int] = ...) -> None: ...
 
 class WrapUp(_message.Message):
     __slots__ = ("round", "attempt", "seconds_left")

@@ -58,7 +58,8 @@ trainer = lightning.Trainer(max_epochs=30, callbacks=callbacks, logger=False, en
 script.attach(trainer)
 trainer.fit(model, DataLoader(train, 32), DataLoader(validation, 64))
 
-model.load_state_dict(torch.load(best.best_model_path)["state_dict"])
+if best.best_model_path:  # a test silo has none
+    model.load_state_dict(torch.load(best.best_model_path)["state_dict"])
 script.exchange()
 labels, scores = test.tensors[1], torch.cat(trainer.predict(model, DataLoader(test, 64)))
 results = script.report(

@@ -87,6 +87,7 @@ class TaskRequest:
     best_round: int | None = None
     steps: int = 0  # if not 0, the training stops after so many
     published: Mapping[str, float] = field(default_factory=dict)  # as in the protocol's `Committed`
+    closing_round: int = 0  # the same
 
     @property
     def version(self) -> int:

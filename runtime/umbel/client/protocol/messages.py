@@ -144,6 +144,7 @@ def _committed(message: pb.Task | pb.Finished) -> dict[str, Any]:
         "committed_round": committed.round,
         "best_round": best,
         "published": {**committed.published},
+        "closing_round": committed.closing_round,
     }
 
 

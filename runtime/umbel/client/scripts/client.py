@@ -322,6 +322,7 @@ class ScriptClient(Client):
         task = replace(task, round=ctx.round, rounds=ctx.rounds, saved=saved, digest=digest_of(parameters.items()))
         task = replace(task, plain_mean=task.plain_mean or _is_plain_mean(ctx), wants_top=self._wants_top(ctx))
         task = replace(task, metrics=list(_get_job(ctx).ranges), published=dict(call_of(ctx).published))
+        task = replace(task, closing_round=call_of(ctx).closing_round)
         task = replace(
             task, local_parameters=_get_job(ctx).local_parameters, starts_from_file=_get_job(ctx).starts_from_file
         )

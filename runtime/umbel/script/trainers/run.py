@@ -42,7 +42,7 @@ from umbel.common.closing import LOST_BEST
 from umbel.script.checkpoint import KeptObjects, LoopPosition, new_folder, writing
 from umbel.script.client_link import ClientLink
 from umbel.script.errors import ScriptError
-from umbel.script.messages import Checkpoint, Nothing, Trained, Validated
+from umbel.script.messages import Checkpoint, Nothing, Trained
 from umbel.script.run import Epoch, ScriptRound, ScriptRun, Stage, Work
 from umbel.script.trainers.best_weights import BestWeights
 from umbel.script.trainers.examples import count_silo_examples
@@ -381,13 +381,7 @@ class TrainerRun(ScriptRun):
         """In a test silo, answers the last task if the validation has not. Returns whether another model waits."""
         if self.state is not RunState.REPORTED:
             self._answer_evaluations(Nothing())
-        return self._client.task.kind == "evaluate"
-
-    def _answer_evaluations(self, answer: Validated | Nothing) -> None:
-        if not self.is_test_silo:
-            super()._answer_evaluations(answer)
-        elif self._client.task.kind == "evaluate":  # answer only once: a test silo's next task has another model
-            self._client.answer(answer)
+        return self._has_model_to_test
 
     # ---- after the training
 
@@ -412,7 +406,9 @@ class TrainerRun(ScriptRun):
         if self._stage is Stage.CLOSED:
             if self._client.task.kind != "finish" and self._model.has_changed():
                 raise ScriptError(CLOSED)
-        elif not self.is_test_silo:
+        elif self.is_test_silo:
+            self._model.load()  # in place of whatever the script has loaded
+        else:
             self.final_validation.send_held_back()
             self._run_closing_round(self._check_metrics("exchange", metrics))
         return True
