@@ -120,7 +120,7 @@ def test_fedprox_keeps_a_trainer_near_the_global_model(study: Study, framework: 
 @pytest.mark.parametrize(
     ("framework", "features", "said"),
     [
-        ("lightning", "own-metric", "decides by val_other, which is each silo's own"),
+        ("lightning", "own-metric", "decides by val_other, which is each silo's own.*add {name: other} to spec"),
         ("transformers", "own-metric", "decides by eval_other"),
         ("keras", "own-metric", "decides by loss"),
         ("lightning", "inner-validation", "val_check_interval would validate the silo's own model"),

@@ -17,6 +17,11 @@ PREFIXES = ("val_", "val/", "eval_")
 NO_METRICS = "the validation has none of the job's metrics; log val_loss, or val_NAME for a NAME in spec.metrics"
 
 
+def _remove_prefix(key: str) -> str:
+    """Returns the name in a key such as "val_auc", or "" if the key is not of a validation."""
+    return next((key.removeprefix(prefix) for prefix in PREFIXES if key.startswith(prefix)), "")
+
+
 def _count_examples(metric: float) -> int:
     if not (isinstance(metric, Pooled) and metric.cells):
         return 0
@@ -34,7 +39,7 @@ class LoggedMetrics:
         """Returns the job's name for each key that has one."""
         names = {}
         for key in keys:
-            name = next((key.removeprefix(prefix) for prefix in PREFIXES if key.startswith(prefix)), "")
+            name = _remove_prefix(key)
             if name and name in self._client.task.metrics:
                 names[key] = name
         return names
@@ -58,11 +63,14 @@ class LoggedMetrics:
             ScriptError: A monitored metric is not pooled.
         """
         for key in keys:
-            if not self.find_names([key]):
-                raise ScriptError(
-                    f"the trainer decides by {key}, which is each silo's own, so they would decide differently; "
-                    "monitor val_loss, or val_NAME for a NAME in spec.metrics (eval_NAME with Hugging Face)"
-                )
+            if self.find_names([key]):
+                continue
+            remedy = "monitor val_loss, or val_NAME for a NAME in spec.metrics (eval_NAME with Hugging Face)"
+            if name := _remove_prefix(key):
+                remedy = f"add {{name: {name}}} to spec.metrics"
+            raise ScriptError(
+                f"the trainer decides by {key}, which is each silo's own, so they would decide differently; {remedy}"
+            )
 
     def average_over_ranks(self, logged: Mapping[str, Any]) -> dict[str, float]:
         """Returns the job's metrics for the whole silo, if each rank has validated an equal part of its examples."""
