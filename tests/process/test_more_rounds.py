@@ -97,7 +97,9 @@ def test_a_run_that_has_reached_its_deadline_resumes_once_that_is_raised(tmp_pat
     (tmp_path / "job.yaml").write_text(job.yaml())
     assert "Failed: DeadlineExceeded" in run("job.yaml", "--out", "run").stderr
     (tmp_path / "go").touch()
-    assert "Failed: DeadlineExceeded" in run("--resume", "run").stderr
+    errors = run("--resume", "run").stderr
+    assert "Failed: DeadlineExceeded" in errors
+    assert "reads its own copy of the manifest, run/job.yaml" in errors
     manifest = tmp_path / "run/job.yaml"
     manifest.write_text(manifest.read_text().replace("activeDeadlineSeconds: 1\n", "activeDeadlineSeconds: 600\n"))
     assert "Complete: 2 rounds" in run("--resume", "run").stdout

@@ -195,6 +195,8 @@ def _resume(
         run.save()
         loaded = option_checks.read_job(run.job)
         streams.keep_going()
+        if not quiet:
+            click.echo(f"A resumed run reads its own copy of the manifest, {short(run.job)}", err=True)
         result = _supervise(run, loaded, silo, port, quiet)
         if app.script and earlier.get("outcome") == job_states.COMPLETE:
             _check_round_added(run, loaded, result, earlier)
