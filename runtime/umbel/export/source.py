@@ -142,7 +142,10 @@ def _choose_model(path: Path, run: RunDirectory | None, job: FederatedJob, *, be
                 f"--best: {path} has no best model, although spec.model.keep is set; check that the silos report "
                 f"{job.spec.model.keep.metric}, or leave the option out"
             )
-        raise ExportError(f"--best: {path} has no best model, which needs spec.model.keep; leave the option out")
+        remedy = "leave the option out"
+        if job.spec.app.script:
+            remedy += ", since the job's model has the best weights if a closing round has restored them"
+        raise ExportError(f"--best: {path} has no best model, which needs spec.model.keep; {remedy}")
     return run.best if best else run.model
 
 

@@ -7,6 +7,7 @@ import json
 from collections.abc import Iterator
 
 from umbel.provenance.record_file import NO_RECORD, Record
+from umbel.report.records import LOSS
 from umbel.report.units import in_rounds
 
 TITLE = "How the model was made"
@@ -22,6 +23,16 @@ def record_section(record: Record | None) -> str:
     return f'<section><h2>{TITLE}</h2><dl class="settings">{rows}</dl>{details}</section>'
 
 
+def _list_unmeasured(record: Record) -> list[str]:
+    """Returns the metrics that a script's job has declared, and that its evaluated model lacks."""
+    spec = record["manifest"]["spec"]
+    metrics = record["metrics"]
+    if not (spec["app"].get("script") and metrics["evaluate"]):
+        return []
+    declared = {metric["name"] for metric in spec.get("metrics", ())}
+    return sorted(declared - {LOSS, *metrics["train"], *metrics["evaluate"]})
+
+
 def _list_facts(record: Record) -> Iterator[tuple[str, str]]:
     """The page shows the metrics, the privacy spent and the silos elsewhere."""
     yield "made by", f"{MADE_BY.get(record['madeBy'], record['madeBy'])}, in {in_rounds(record['round'])}"
@@ -33,6 +44,9 @@ def _list_facts(record: Record) -> Iterator[tuple[str, str]]:
             "closing round",
             f"left the weights unchanged, so these keep their values from round {record['round'] - 1}: {kept}",
         )
+    if missing := _list_unmeasured(record):
+        advice = "after its training, a script publishes metrics only by `exchange` and then `report`"
+        yield "declared, but not published for this model", f"{', '.join(missing)}; {advice}"
     yield "Umbel", ", then ".join(record["releases"])
     image = record["image"]
     if image:

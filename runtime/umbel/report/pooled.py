@@ -19,6 +19,10 @@ NOTE = (
     "Intervals and bands are 95 % confidence intervals: DeLong's for the AUC, otherwise Wilson's. Scores are merged "
     "into groups and cells are suppressed (–), so that no count is below the privacy threshold."
 )
+NO_INTERVAL = (
+    " A metric has no interval if Umbel computes none for its kind, or if the examples of a class or label are "
+    "below the privacy threshold."
+)
 
 
 def pooled_section(records: Sequence[Record]) -> Iterator[str]:
@@ -37,7 +41,8 @@ def pooled_section(records: Sequence[Record]) -> Iterator[str]:
             figures += [made for same in names.values() for made in draw(", ".join(same), shown.pooled[same[0]])]
         # An untrained model often gives all examples the same score, which is no fault.
         notices = describe_caveats(shown.pooled, shown.omitted) if shown.round or len(records) == 1 else ()
-        yield section(f"Pooled data: {model}", NOTE + "".join(f" Note that {text}." for text in notices), figures)
+        note = NOTE if all("interval" in pooled for pooled in shown.pooled.values()) else NOTE + NO_INTERVAL
+        yield section(f"Pooled data: {model}", note + "".join(f" Note that {text}." for text in notices), figures)
 
 
 def draw_confusion(names: str, details: Mapping[str, Any]) -> Iterator[str]:
