@@ -183,3 +183,11 @@ def test_a_test_silo_evaluates_the_closing_round(
     history = [json.loads(line) for line in next(run.path.rglob("history.jsonl")).read_text().splitlines()]
     (closing,) = [record for record in history if "closing" in record]
     assert closing["external"]["metrics"] == pytest.approx(expected)
+
+
+def test_an_undeclared_final_metric_does_not_lose_the_others(tmp_path: Path, capfd) -> None:
+    ending = "script.exchange(); returned = script.report(40 - 10 * n, test_loss=49 * n, test_auc=0.5)"
+    run = make_study(tmp_path, ending).simulate("train.py", "{data}", metrics=METRICS)
+    assert run.outcome == "Complete"
+    assert read_returned(run) == pytest.approx({"test_loss": TEST_LOSS, "test_auc": np.nan}, nan_ok=True)
+    assert "NaN for test_auc, since the job has not declared it" in read_output(capfd)

@@ -43,6 +43,7 @@ from umbel.script.messages import CORRECTION, MODEL, Checkpoint, LoopReached, No
 from umbel.script.replaced_buffers import check_buffers
 from umbel.script.reported_values import ReportedValues, convert_to_floats
 from umbel.script.weights import Named, Weights
+from umbel.sdk.reported_metrics import ScriptMetrics
 from umbel.tensors import frozen
 
 T = TypeVar("T")
@@ -61,8 +62,9 @@ NOTICES = {
     "skipped steps": "no optimizer has made a step in a whole round; that is usual while a GradScaler lowers its "
     "scale, and otherwise a mistake",
     "overwritten": "the script has changed the weights between two rounds, and a new global model has replaced them",
-    "unsent": "the script has changed the weights after its last exchange, and the job's model lacks that change; "
-    "call `exchange` once more after the loop, and leave room for that round in spec.rounds.total",
+    "unsent": "the script has changed the weights after its last exchange, as by loading its best checkpoint, and "
+    "the job's model lacks that change; call `exchange` once more after the loop, and leave room for that round in "
+    "spec.rounds.total",
     "not closed": "the job has ended before its closing round, so its model lacks what the script has done after its "
     "loop; leave room for that round in spec.rounds.total, and do without spec.rounds.stopWhen",
 }
@@ -80,6 +82,7 @@ UNPUBLISHED = (
 )
 # Why a `report` after the loop cannot publish a value.
 NOT_PUBLISHED = {
+    "undeclared": "the job has not declared it; add it to spec.metrics",
     "late report": "it is called after the training, without a closing round; call `script.exchange()` before it",
     "second report": "the closing round's model was evaluated already; give all final metrics to one call",
     "no evaluation": "the job has not asked this silo to evaluate a closing round; leave room for that round in "
@@ -490,13 +493,26 @@ class ScriptRun(ABC):
         """Publishes the final metrics if possible. An older pooled value is returned only for the same measurement."""
         self._reported.published |= self._client.task.published
         pooled = self._reported.find_repeated(validated)
-        current_names, reason = self._send_final_metrics(validated)
+        declared = self._select_declared(validated)
+        current_names, reason = self._send_final_metrics(declared)
         # Once a closing round is evaluated, a task has only the values of that evaluation.
         pooled |= {name: value for name, value in self._client.task.published.items() if name in current_names}
         for name in sorted(validated.metrics.keys() - pooled.keys()):
             about = "withheld" if name in current_names else reason
+            about = about if name in declared.metrics else "undeclared"
             self._client.remark(f"{about} {name}", f"`report` returns NaN for {name}, since {NOT_PUBLISHED[about]}")
         return {name: pooled.get(name, math.nan) for name in validated.metrics}
+
+    def _select_declared(self, validated: Validated) -> Validated:
+        """Leaves out the names that the job lacks, if it has had its closing round: an error would lose all results.
+
+        Before that, as in a trial, they stay, so that `_check_metrics` finds the mistake.
+        """
+        task = self._client.task
+        if not task.closing_round:
+            return validated
+        declared = {name: value for name, value in validated.metrics.items() if name in task.metrics}
+        return Validated(validated.examples, ScriptMetrics(declared))
 
     def _send_final_metrics(self, validated: Validated) -> tuple[set[str], str]:
         """Answers the closing round's evaluation, if the job waits for it.
@@ -522,7 +538,7 @@ class ScriptRun(ABC):
         if self._model.has_changed():
             self._answer_evaluations(Nothing())
             return set(), "changed after closing"
-        if self._closed_unchanged:
+        if self._closed_unchanged or not names:
             return self._send_new_names(validated), "same closing"
         metrics = self._reported.resolve_names(validated.metrics, self._client.task.metrics)
         self.send_validation(Validated(validated.examples, metrics))
