@@ -164,6 +164,7 @@ def by_class(name: str, labels: Any, predictions: Any, label: Label, *, multilab
         cells = confusion.count_pairs(*_same_shape(name, labels, predictions), count)
     except confusion.NotAClass as error:
         remedy = 'turn scores into classes, and with more than two, give label=CLASS or label="macro"'
+        remedy += _suggest_multilabel(name) if labels.ndim == 2 else ""
         raise (_no_classes(name, count, remedy) if error.finite else _not_finite(name)) from None
     one_image = labels.ndim > 2 and len(labels) == 1
     binary_mean = label in ("macro", "foreground") and all(max(divmod(key, CLASSES)) < 2 for key in cells)

@@ -71,6 +71,11 @@ def test_rejected_input_names_the_argument(measure):
         measure(LABELS, LOGITS > 0)
 
 
+def test_scores_in_place_of_predictions_name_the_argument():
+    with pytest.raises(ValueError, match=r"turn scores into classes.*multilabel=True"):
+        metrics.f1(LABELS, LOGITS)
+
+
 @pytest.mark.parametrize("value", [macro_auc(LABELS, LOGITS), metrics.stratified_auc([], [])])
 def test_differential_privacy_rejects_the_new_kinds(value):
     with pytest.raises(Unsuitable, match="differentialPrivacy"):
