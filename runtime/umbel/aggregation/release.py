@@ -206,7 +206,7 @@ class Releaser:
         examples = None if self._floors.fault(reducer.members, reducer.examples) else reducer.examples
         min_count = self._floors.min_examples
         details = {
-            name: reducer.sums[name].details(min_count, at_test_silos=self._at_test_silos)
+            name: reducer.sums[name].details(min_count, at_test_silos=self._at_test_silos, limits=self._ranges[name])
             for name in values
             if reducer.sums[name].cells
         }

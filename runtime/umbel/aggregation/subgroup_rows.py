@@ -11,10 +11,9 @@ from collections.abc import Mapping, Sequence
 from itertools import chain
 from typing import Any, NamedTuple
 
-from umbel.aggregation.metric_total import MetricTotal
+from umbel.aggregation.metric_total import MetricTotal, without_figures
 from umbel.common.merging_runs import merge_runs
 from umbel.common.subgroups import Subgroups
-from umbel.sdk.metric_kinds.base import Details
 
 NO_METRIC = "no metric with this variable has a published overall value"
 NOT_EVERYWHERE = "only some silos have split a metric by this variable"
@@ -91,7 +90,7 @@ def publish_rows(
         return {"withheld": TOO_FEW_EXAMPLES}
     rows = []
     for run in runs:
-        metrics = {name: _describe(row, ranges[name], min_examples) for name, row in merge(run).items()}
+        metrics = {name: _describe(name, row, ranges[name], min_examples) for name, row in merge(run).items()}
         rows.append({"levels": list(chain(*plan.rows[run])), "metrics": metrics})
     return {"rows": rows}
 
@@ -100,10 +99,11 @@ def _is_large(row: MetricTotal, min_examples: int) -> bool:
     return row.examples >= min_examples and row.kind is not None and row.kind.fills_subgroup(row.cells, min_examples)
 
 
-def _describe(row: MetricTotal, limits: tuple[float, float], min_examples: int) -> dict[str, Any]:
+def _describe(name: str, row: MetricTotal, limits: tuple[float, float], min_examples: int) -> dict[str, Any]:
     """Returns a row's estimates. It has no curves, whose groups could differ from the overall ones by one patient."""
-    details = row.details(min_examples, at_test_silos=True)
-    shown: Details = {
-        key: details[key] for key in ("interval", "statistics", "labels", "omittedLabels") if key in details
-    }
-    return {"examples": row.examples, "value": row.value(*limits), **shown}
+    details = row.details(min_examples, at_test_silos=True, limits=limits)
+    value = row.value(*limits)
+    shown = {"examples": row.examples, "value": value, **without_figures(details)}
+    if interval := row.choose_interval(name, value, details):
+        shown["interval"] = interval
+    return shown

@@ -21,14 +21,13 @@ from dataclasses import replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
+from umbel.aggregation.metric_total import accuracy_interval as accuracy_interval
+from umbel.aggregation.metric_total import without_figures
 from umbel.aggregation.release import BELOW_MIN_EXAMPLES, Floors, Reducer, ReleasedMetrics, Releaser
 from umbel.aggregation.subgroup_rows import LevelCensus, plan_rows, publish_rows
 from umbel.common.baselines import BaselineMetrics
 from umbel.common.subgroups import with_missing
-from umbel.privacy.counts import ACCURACY
-from umbel.sdk.metric_kinds.intervals import wilson
 from umbel.sdk.metric_kinds.registry import get_kind
-from umbel.sdk.pooled import MEAN
 
 if TYPE_CHECKING:  # a client imports this module, and starts without pydantic
     from umbel.job import FederatedJob
@@ -64,7 +63,11 @@ class EvaluationSums:
             pooled.dropped[BELOW_MIN_EXAMPLES] += len(small)
             metrics = {name: value for name, value in metrics.items() if name not in small}
             role = "Evaluate" if is_test else "Train"
-            self._by_silo[silo] = {"role": role, **_summarize(self._release(silo_sums, min_cohort=1), silo_sums)}
+            released = self._release(silo_sums, min_cohort=1)
+            self._by_silo[silo] = {"role": role, **_summarize(released, silo_sums)}
+            if is_test and len(self._spec.silos) == 1:  # its results stand for the pooled ones, but have no curves
+                details = {name: without_figures(full) for name, full in released.pooled.items()}
+                self._by_silo[silo] |= {"kinds": _get_kinds(released, silo_sums), "pooled": details}
             self._class_metrics |= _find_class_metrics(silo_sums)
             self._withheld |= {(role, name) for name in _find_rare_class_metrics(silo_sums, min_examples) - small}
         pooled.add(examples, metrics)
@@ -110,7 +113,7 @@ class EvaluationSums:
         released = self.released_external
         results = {"silos": sums.members, "missing": len(self._test_silos) - sums.members, **_summarize(released, sums)}
         if released.values:
-            results["kinds"] = {name: next(iter(sums.sums[name].kinds)) for name in released.values}
+            results["kinds"] = _get_kinds(released, sums)
         optional = {"pooled": dict(released.pooled), "omitted": _count_omitted(sums, released.values)}
         return results | {key: value for key, value in optional.items() if value}
 
@@ -124,7 +127,7 @@ class EvaluationSums:
     def subgroups(self) -> dict[str, Any]:
         """Returns the rows of each variable of spec.results.subgroups, or why it is withheld."""
         spec = self._spec
-        if not spec.results.subgroups:
+        if not (spec.results.subgroups and self._external.members):
             return {}
         sums = self._external
         min_cohort = spec.privacy.min_cohort
@@ -157,7 +160,11 @@ class EvaluationSums:
         return replace(
             released,
             values={name: value for name, value in released.values.items() if name not in rare},
-            pooled={name: details for name, details in released.pooled.items() if name not in rare},
+            pooled={
+                name: details | sums.sums[name].describe_coverage(sums.examples, min_examples)
+                for name, details in released.pooled.items()
+                if name not in rare
+            },
             reasons={**released.reasons, **dict.fromkeys(rare, BELOW_MIN_EXAMPLES)},
         )
 
@@ -166,13 +173,13 @@ def _summarize(released: ReleasedMetrics, sums: Reducer) -> dict[str, Any]:
     """Returns the values with their confidence intervals, as the record stores them."""
     intervals = {}
     for name, value in released.values.items():
-        of_kind = released.pooled.get(name, {}).get("interval")
-        of_share = accuracy_interval(name, value, sums.sums[name].examples)
-        # For a share of the examples, Wilson's interval is better than a mean's t interval.
-        interval = (of_share or of_kind) if MEAN in sums.sums[name].kinds else (of_kind or of_share)
-        if interval:
+        if interval := sums.sums[name].choose_interval(name, value, released.pooled.get(name, {})):
             intervals[name] = interval
     return {"examples": released.examples, "metrics": released.values, "intervals": intervals}
+
+
+def _get_kinds(released: ReleasedMetrics, sums: Reducer) -> dict[str, str]:
+    return {name: next(iter(sums.sums[name].kinds)) for name in released.values}
 
 
 def _count_omitted(sums: Reducer, names: Iterable[str]) -> dict[str, int]:
@@ -188,13 +195,6 @@ def describe_evaluation(data: str, examples: int, metrics: Mapping[str, float], 
     small = {name for name, total in sums.sums.items() if total.examples < min_examples}
     finite = {name: float(value) for name, value in metrics.items() if math.isfinite(value)}
     return BaselineMetrics(data, examples, finite, sorted(small | _find_rare_class_metrics(sums, min_examples)))
-
-
-def accuracy_interval(name: str, value: float, examples: int) -> list[float]:
-    """Returns Wilson's interval for the metric `accuracy`, which is a share of the examples; [] for any other."""
-    if name != ACCURACY or not 0 <= value <= 1:
-        return []
-    return [round(end, 3) for end in wilson(value * examples, examples)]
 
 
 def _find_class_metrics(sums: Reducer) -> set[str]:

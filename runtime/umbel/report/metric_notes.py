@@ -10,6 +10,7 @@ from umbel.sdk.metric_kinds.histogram import TOLERANCE
 
 POOLED = "pooled"
 MEAN_OVER_SILOS = "mean over silos"
+CLIPPED = "lies outside its range in spec.metrics, so it was clipped and has no interval"
 
 
 def label_metrics(records: Sequence[Record], model_record: Mapping[str, Any] | None = None) -> dict[str, str]:
@@ -17,8 +18,8 @@ def label_metrics(records: Sequence[Record], model_record: Mapping[str, Any] | N
     unit = ((model_record or {}).get("privacy") or {}).get("unit")
     is_pooled: dict[str, bool] = {}
     for record in records:
-        if record.external:
-            is_pooled |= {name: bool(kind) for name, kind in record.external.kinds.items()}
+        for results in filter(None, (record.external, *record.by_silo.values())):
+            is_pooled |= {name: bool(kind) for name, kind in results.kinds.items()}
         if not record.noise:
             is_pooled |= {name: name in record.pooled for name in record.evaluate}
         elif unit:  # DP-SGD pools noisy counts, whereas the unit Member averages the members' values
@@ -37,13 +38,24 @@ def describe_labels(labels: Mapping[str, str]) -> list[str]:
 
 
 def describe_caveats(pooled: Mapping[str, Mapping[str, Any]], omitted: Mapping[str, int]) -> Iterator[str]:
-    """Yields a notice for each metric that leaves out silos or labels, or that its bins may have changed."""
+    """Yields a notice for each metric that leaves out silos or labels, lacks details, or may have changed."""
     for name, silos in omitted.items():
         yield f"the pooled {name} omits {silos} silo{'s' * (silos > 1)} with too few examples or no value for it"
     for name, details in pooled.items():
         if details.get("omittedLabels"):
             count = f"{details['omittedLabels']} of {details['labels']} labels"
             yield f"{name} leaves out {count}, for lack of positive or of negative examples in any silo"
+        if "examples" in details:
+            yield f"only {details['examples']:,} of the examples have a value for {name}"
+        if details.get("fewerExamples") and name not in omitted:
+            yield f"some of the examples have no value for {name}, but are included in its number of examples"
+        if details.get("clipped"):
+            yield f"{name} {CLIPPED}"
+        if details.get("moreValues"):
+            yield (
+                f"the values of {name} give no interval, curve or calibration, because a silo has more of them than "
+                "the number of examples that it has reported"
+            )
         if details.get("coarse"):
             yield (
                 f"the pooled scores of {name} lie so close together that their bins can change it by more than "
@@ -57,4 +69,6 @@ def list_caveats(record: Record) -> list[str]:
     if record.external:
         where = "" if record.is_of_evaluation_job else "in the test silos, "
         notices += (where + text for text in describe_caveats(record.external.pooled, record.external.omitted))
-    return notices
+    for own in record.by_silo.values():  # only a job's single silo has these details
+        notices += describe_caveats(own.pooled, omitted={})
+    return list(dict.fromkeys(notices))

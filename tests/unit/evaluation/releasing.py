@@ -44,11 +44,14 @@ class Released(NamedTuple):
         return [row["levels"] for row in self.record.subgroups[variable].get("rows", ())]
 
 
-def make_job(silos: int, metrics=("m",), *, masks: str = "", role: str = "Evaluate", **spec: Any) -> FederatedJob:
+def make_job(
+    silos: int, metrics=("m",), *, masks: str = "", role: str = "Evaluate", declared: Any = None, **spec: Any
+) -> FederatedJob:
+    """Returns a job whose metrics all have the fields in ``declared``, such as a range."""
     spec = {
         "app": {"client": "a:b"},
         "rounds": {"total": 0 if role == "Evaluate" else 1},
-        "metrics": [{"name": name} for name in metrics],
+        "metrics": [{"name": name, **(declared or {})} for name in metrics],
         "silos": [{"name": name, "dataset": "d", "role": role} for name in NAMES[:silos]],
         **({"privacy": {"secureAggregation": masks}} if masks else {}),
         **spec,

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 
 from umbel.common.console_table import format_table
 from umbel.common.subgroups import label_row
+from umbel.report.metric_notes import CLIPPED
 from umbel.report.records import Record, SiloResults
 from umbel.sdk.metric_kinds import calibration
 
@@ -55,8 +56,8 @@ def _list_results(record: Record) -> Iterator[tuple[str, str, Mapping[str, Any]]
     if overall is None:
         return
     for name, value in overall.metrics.items():
-        numbers = {"examples": overall.examples, VALUE: value, "interval": overall.intervals.get(name, ())}
-        yield name, "", {**overall.pooled.get(name, {}), **numbers}
+        numbers = {VALUE: value, "interval": overall.intervals.get(name, ())}
+        yield name, "", {"examples": overall.examples, **overall.pooled.get(name, {}), **numbers}
         for variable, published in record.subgroups.items():
             for row in published.get("rows", ()):
                 if name in row["metrics"]:
@@ -73,7 +74,7 @@ def list_estimates(record: Record) -> list[Estimate]:
 
 
 def explain_gaps(record: Record) -> Iterator[str]:
-    """Yields why a subgroup variable is withheld, a statistic is undefined, or a row leaves out labels."""
+    """Yields why a subgroup variable is withheld, a statistic is undefined, or a row is clipped or lacks labels."""
     for variable, published in record.subgroups.items():
         if "withheld" in published:
             yield f"results by {variable} are withheld: {published['withheld']}"
@@ -87,6 +88,8 @@ def explain_gaps(record: Record) -> Iterator[str]:
         for reason, titles in titles_by_reason.items():
             reported_reasons.add((place, reason))
             yield f"{place} has no {'calibration' if len(titles) == len(TITLES) else ' or '.join(titles)}: {reason}"
+        if subgroup and result.get("clipped"):
+            yield f"{place} {CLIPPED}"
         if subgroup and result.get("omittedLabels"):
             yield f"{place} leaves out {result['omittedLabels']} of {result['labels']} labels"
 

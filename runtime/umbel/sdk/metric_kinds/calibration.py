@@ -37,7 +37,8 @@ def _undefined(reason: str) -> Details:
 def _fit_line(histogram: ScoreHistogram) -> Details:
     bins, negatives, positives = histogram
     if bins[0] == BIN_OF_ONE or bins[-1] == BIN_OF_ZERO:
-        return dict.fromkeys((SLOPE, INTERCEPT), _undefined("a score is exactly 0 or 1, which has no logit"))
+        reason = "a score is exactly 0 or 1, or within about 1e-15 of it; clip the scores, as to 0.001 and 0.999"
+        return dict.fromkeys((SLOPE, INTERCEPT), _undefined(reason))
     of_negatives, of_positives = bins[negatives > 0], bins[positives > 0]
     if len(bins) > 1 and (of_negatives.max() <= of_positives.min() or of_positives.max() <= of_negatives.min()):
         return dict.fromkeys((SLOPE, INTERCEPT), _undefined("the scores separate the outcomes perfectly"))
