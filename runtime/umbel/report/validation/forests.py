@@ -20,6 +20,13 @@ LEFT = 290
 RIGHT = 580
 LINE = 24
 
+DIFFERENCE = "stratified_auc:difference"
+WHY_OMITTED = (
+    "A value is withheld if its examples, or those of one class, are fewer than spec.privacy.minExamples. A rare class "
+    "also withholds the value of the smallest other silo, because it could otherwise be found by subtraction."
+)
+SILO_EXAMPLES = "A silo's number of examples includes any that have no value for this metric."
+
 
 def draw_forests(record: Record) -> Iterator[Figure]:
     values = [estimate for estimate in list_estimates(record) if estimate.statistic == VALUE]
@@ -28,6 +35,7 @@ def draw_forests(record: Record) -> Iterator[Figure]:
         if rows := [estimate for estimate in values if estimate.metric == name and estimate.subgroup]:
             yield _draw(rows, overall[name], by="subgroup", notes=[])
     silos = {silo: own for silo, own in record.by_silo.items() if own.role == "Evaluate"}
+    kinds = record.external.kinds if record.external else {}
     listed = len(silos) + (record.external.missing if record.external else 0)
     for name in sorted({name for own in silos.values() for name in own.metrics}):
         rows = [
@@ -37,8 +45,10 @@ def draw_forests(record: Record) -> Iterator[Figure]:
         ]
         if len(rows) > 1:
             omitted = f"The plot omits {listed - len(rows)} of {listed} test silos, which have no published value."
+            omitted += f" {WHY_OMITTED}"
             coverage = omitted if len(rows) < listed else f"The plot omits none of the {listed} test silos."
-            yield _draw(rows, overall.get(name), by="silo", notes=[coverage, *_describe_heterogeneity(rows)])
+            notes = [coverage, SILO_EXAMPLES, *_describe_heterogeneity(rows)]
+            yield _draw(rows, overall.get(name), by="silo", notes=notes, is_difference=kinds.get(name) == DIFFERENCE)
 
 
 def _standard_error(row: Estimate) -> float:
@@ -60,21 +70,31 @@ def _describe_heterogeneity(rows: Sequence[Estimate]) -> Iterator[str]:
         )
 
 
-def _draw(parts: Sequence[Estimate], overall: Estimate | None, *, by: str, notes: Sequence[str]) -> Figure:
+def _draw(
+    parts: Sequence[Estimate], overall: Estimate | None, *, by: str, notes: Sequence[str], is_difference: bool = False
+) -> Figure:
     """Draws one metric. Each part has its label in ``subgroup``."""
     rows = [*parts, overall] if overall else parts
     metric = parts[0].metric
     ends = [end for row in rows for end in (row.value, row.low, row.high) if end is not None]
+    if is_difference:
+        ends.append(0)
     axis = Axis(metric, nice_ticks(min(ends), max(ends)))
     bottom = LINE * (len(rows) + 1)
 
     def place(value: float) -> float:
         return LEFT + (RIGHT - LEFT) * axis.share(value)
 
-    elements = [text(WIDTH - 80, 14, "value (95% CI)", "end"), text(WIDTH, 14, "examples", "end")]
+    has_intervals = any(row.low is not None for row in rows)
+    elements = [
+        text(WIDTH - 80, 14, "value (95% CI)" if has_intervals else "value", "end"),
+        text(WIDTH, 14, "examples", "end"),
+    ]
     for tick in axis.ticks:
         elements += [line(place(tick), LINE, place(tick), bottom + 4), text(place(tick), bottom + 17, f"{tick:.4g}")]
     elements += [line(LEFT, bottom, RIGHT, bottom, "axis"), text((LEFT + RIGHT) / 2, bottom + 36, metric, css="ink")]
+    if axis.ticks[0] <= 0 <= axis.ticks[-1]:
+        elements.append(line(place(0), LINE, place(0), bottom, "axis"))
     for index, row in enumerate(rows):
         y = LINE * (index + 1.5)
         elements += [
@@ -91,10 +111,11 @@ def _draw(parts: Sequence[Estimate], overall: Estimate | None, *, by: str, notes
             elements.append(line(low, y, high, y, f"line {color(0)}"))
             elements.append(box(middle - 4, y - 4, width=8, height=8, css=color(0), tip=row.subgroup))
     points = ((row.subgroup, row.examples, row.value, row.low, row.high) for row in rows)
+    shown = "Values with 95% intervals." if has_intervals else "Values without intervals."
     return Figure(
         name=f"forest-{by}-{metric}",
         title=f"{metric} by {by}",
-        caption=" ".join(["Values with 95% intervals." + " The diamond is the overall value." * bool(overall), *notes]),
+        caption=" ".join([shown + " The diamond is the overall value." * bool(overall), *notes]),
         width=WIDTH,
         height=bottom + 44,
         elements=elements,

@@ -4,27 +4,52 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from umbel.privacy.counts import ACCURACY
 from umbel.report.metric_notes import describe_labels, label_metrics, list_caveats
 from umbel.report.records import Record, SiloResults
-from umbel.report.validation.estimates import describe_silos, explain_gaps, get_overall
+from umbel.report.validation.curves import list_score_groups
+from umbel.report.validation.estimates import describe_silos, explain_gaps, get_overall, list_estimates
+from umbel.sdk.metric_kinds.calibration import BRIER, INTERCEPT, SLOPE
+from umbel.sdk.pooled import MEAN
 
-WILSON = "Intervals of proportions are Wilson's; those of F1, Dice and average precision are derived from them."
 BY_FUNCTION = {
-    "auc": "The AUC was computed from pooled histograms of the scores, with DeLong's interval. A pooled AUC includes "
-    "pairs of patients across hospitals, so it also reflects differences between them.",
-    "stratified_auc": "The center-adjusted AUC is the mean of the silos' own AUCs, weighted by their events, with "
-    "DeLong's variance on the logit scale. Differences between two models are paired, with a Wald interval.",
-    "mean": "Means over examples have t intervals.",
+    "auc": "The AUC was computed from pooled histograms of the scores. A pooled AUC includes pairs of patients across "
+    "hospitals, so it also reflects differences between them.",
+    "stratified_auc": "The center-adjusted AUC is the mean of the silos' own AUCs, weighted by their events.",
     "concordance": "The concordance index counts only pairs within a silo.",
-    **dict.fromkeys(("precision", "recall", "f1", "dice", "iou", "average_precision"), WILSON),
 }
+# These are looked up by the whole kind, and then by its function.
+INTERVALS_BY_KIND = {
+    "auc": "The AUC has DeLong's interval.",
+    "stratified_auc": "The interval of the center-adjusted AUC uses DeLong's variance on the logit scale.",
+    "stratified_auc:difference": "Differences between two models are paired, with DeLong's variance and a Wald "
+    "interval.",
+    "mean": "Means over examples have t intervals, whose half-widths are rounded to two significant digits.",
+}
+INTERVALS_BY_FUNCTION = {
+    "auc": "An AUC over several classes or labels has the mean of their DeLong limits as its interval.",
+    **dict.fromkeys(("precision", "recall", "iou"), "Intervals of proportions are Wilson's."),
+    **dict.fromkeys(("f1", "dice"), "Intervals of F1 and Dice scores are derived from Wilson's."),
+    "average_precision": "The interval of the average precision is derived from Wilson's.",
+}
+ACCURACY_INTERVAL = "The accuracy has Wilson's interval."
 CALIBRATION = (
     "The calibration slope, and the intercept with the slope fixed at 1, come from logistic regressions on the logit "
-    "of the predicted risk, with Wald intervals. The ratio of observed to expected events has an interval on the log "
-    "scale, and the Brier score a t interval. For the figures, risks were cut at whole percents (tenths below 1%) and "
-    "merged into groups without small counts; proportions have Wilson intervals, and net benefit a Wald interval."
+    "of the predicted risk, with Wald intervals."
 )
-SUBGROUPS = "Subgroups were declared in advance, and small levels were merged with their neighbors (marked +)."
+OVERALL_CALIBRATION = (
+    "The ratio of observed to expected events has an interval on the log scale, and the Brier score a t interval."
+)
+FIGURES = (
+    "For the figures, risks were cut at whole percents (tenths below 1%) and merged into groups without small counts; "
+    "proportions have Wilson intervals, and net benefit a Wald interval."
+)
+SUBGROUPS = "Subgroups were declared in advance."
+MERGED = "Small levels were merged with their neighbors (marked +)."
+COVERAGE = (
+    "All intervals are 95% confidence intervals. They assume one row per patient, and describe these hospitals, not a "
+    "new one."
+)
 
 
 def write_methods(record: Record, *, has_masks: bool) -> str:
@@ -33,22 +58,41 @@ def write_methods(record: Record, *, has_masks: bool) -> str:
     overall = get_overall(record) or record.external
     examples = f"{overall.examples:,} examples in " if overall.examples else ""
     masks = " under secure aggregation, so that the server saw only their totals" if has_masks else ""
+    statistics = {estimate.statistic for estimate in list_estimates(record)}
+    rows = [row for published in record.subgroups.values() for row in published.get("rows", ())]
+    applies = {
+        CALIBRATION: SLOPE in statistics or INTERCEPT in statistics,
+        OVERALL_CALIBRATION: BRIER in statistics,
+        FIGURES: any("cutoffs" in details for details in overall.pooled.values()),
+        SUBGROUPS: bool(rows),
+        MERGED: any(len(row["levels"]) > 1 for row in rows),
+        COVERAGE: any(results.intervals for results in (overall, *record.by_silo.values())),
+    }
     sentences = [
         f"The evaluation used {examples}{describe_silos(record.external)}, which sent counts and sums{masks}.",
+        *_describe_events(record.external),
         *describe_labels({name: label for name, label in label_metrics([record]).items() if name in overall.kinds}),
         *dict.fromkeys(_describe_statistics(overall)),
-        *([SUBGROUPS] if record.subgroups else []),
-        "All intervals are 95% confidence intervals. They assume one row per patient, and describe these hospitals, "
-        "not a new one.",
+        *(sentence for sentence in applies if applies[sentence]),
         *(f"Note that {text}." for text in (*list_caveats(record), *explain_gaps(record))),
     ]
-    return " ".join(sentences)
+    return " ".join(filter(None, sentences))
+
+
+def _describe_events(results: SiloResults) -> Iterator[str]:
+    """Yields the class counts, which follow from the published score groups."""
+    names: dict[tuple[int, int], list[str]] = {}
+    for groups in list_score_groups(results):
+        names.setdefault((sum(groups.positives), sum(groups.negatives)), []).append(groups.name)
+    for (events, others), same in names.items():
+        yield f"For {', '.join(same)}, {events:,} examples had the outcome and {others:,} did not."
 
 
 def _describe_statistics(results: SiloResults) -> Iterator[str]:
-    functions = {kind.partition(":")[0] for kind in results.kinds.values()}
-    yield from (sentence for function, sentence in BY_FUNCTION.items() if function in functions)
-    if "accuracy" in results.intervals:
-        yield "The overall accuracy has Wilson's interval."
-    if any("cutoffs" in details and "statistics" in details for details in results.pooled.values()):
-        yield CALIBRATION
+    for name, kind in results.kinds.items():
+        function = kind.partition(":")[0]
+        yield BY_FUNCTION.get(function, "")
+        if name == ACCURACY and name in results.intervals and kind in ("", MEAN) and 0 <= results.metrics[name] <= 1:
+            yield ACCURACY_INTERVAL
+        elif name in results.intervals:
+            yield INTERVALS_BY_KIND.get(kind) or INTERVALS_BY_FUNCTION.get(function, "")
