@@ -80,7 +80,7 @@ class Report:
 
 
 def render(report: Report, *, only_results: bool = False) -> str:
-    silos = silos_section(report.silos, report.advice)
+    silos = silos_section(report.silos, report.advice, has_rounds=not report.evaluation)
     warned = bool(warnings(report.silos))
     evaluations = [report.initial, *report.records] if report.initial else report.records
     sections = [

@@ -12,7 +12,9 @@ from umbel.report.parts import one_line, section, table
 NOTE = "Which rounds a silo has missed is not recorded."
 
 
-def silos_section(rows: Sequence[SiloRow], advice: str = silo_rows.ASK_FOR_LOG) -> list[str]:
+def silos_section(
+    rows: Sequence[SiloRow], advice: str = silo_rows.ASK_FOR_LOG, *, has_rounds: bool = True
+) -> list[str]:
     """Returns the warnings and the table, or nothing if there are no rows. Silos that need attention come first."""
     if not rows:
         return []
@@ -20,10 +22,13 @@ def silos_section(rows: Sequence[SiloRow], advice: str = silo_rows.ASK_FOR_LOG) 
     warnings = "".join(f'<p class="bad">Warning: {html.escape(text)}.</p>' for text in texts)
     if not warnings and all(row.rounds == silo_rows.ALL for row in rows):
         names = ", ".join(row.name for row in rows)
-        return [section("Silos", "", [one_line(f"Every silo took part in every round: {names}.")])]
+        when = " in every round" if has_rounds else ""
+        return [section("Silos", "", [one_line(f"Every silo took part{when}: {names}.")])]
     ordered = sorted(rows, key=lambda row: (not row.failure, row.rounds != silo_rows.NONE))
     cells = [
         (row.name, row.state, row.rounds or "unknown", row.failure or "–", row.exception or "–") for row in ordered
     ]
-    head = ("silo", "state", "rounds", "failure", "exception")
-    return [section("Silos", NOTE, [f'<figure class="wide">{warnings}{table(head, cells)}</figure>'])]
+    head = ("silo", "state", "rounds" if has_rounds else "participation", "failure", "exception")
+    return [
+        section("Silos", NOTE if has_rounds else "", [f'<figure class="wide">{warnings}{table(head, cells)}</figure>'])
+    ]

@@ -132,11 +132,12 @@ def _explain_no_evaluation(state: State, evaluation: EvaluationAttempt) -> str:
     fault = f"the job only evaluates, but none of {evaluation.invited} silos has evaluated the model"
     if answered:
         fault = f"only {answered} of {evaluation.invited} silos have evaluated, and secure aggregation needs {quorum}"
-    return f"{fault}; {_advise_on_no_evaluation(evaluation)}"
+    return f"{fault}; {_advise_on_no_evaluation(state, evaluation)}"
 
 
-def _advise_on_no_evaluation(evaluation: EvaluationAttempt) -> str:
-    check = "check their held-out data, the client's `evaluate` and spec.evaluation.timeoutSeconds"
+def _advise_on_no_evaluation(state: State, evaluation: EvaluationAttempt) -> str:
+    code = "the script's `report`" if state.settings.has_script else "the client's `evaluate`"
+    check = f"check their held-out data, {code} and spec.evaluation.timeoutSeconds"
     ineligible = len(evaluation.ineligible)
     if not ineligible:
         return check

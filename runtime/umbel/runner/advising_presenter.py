@@ -71,7 +71,7 @@ class AdvisingPresenter:
         self._inner = inner
         self._privacy = job.spec.privacy
         self._quorum = job.spec.rounds.quorum
-        self._awaited = "question" if job.spec.app.program else "round"
+        self._awaited = "question" if job.spec.app.program else "evaluation" if job.spec.only_evaluates else "round"
         self._silos = silos
         self._rounds = NewRounds(told)
         self._lines = 0

@@ -18,7 +18,7 @@ from umbel.common import job_states
 from umbel.report.metric_notes import list_caveats
 from umbel.report.records import LOSS, Record, final, incomplete, labelled, until_restored
 from umbel.report.units import in_rounds
-from umbel.report.validation.estimates import describe_silos
+from umbel.report.validation.estimates import describe_silos, get_overall
 from umbel.rounds.reasons import PROGRAM_RUNNING
 from umbel.runner.status import Status
 
@@ -145,7 +145,8 @@ def measured(rounds: int, history: Sequence[Record]) -> str:
     """Returns the number of rounds and the metrics of the final model, as in ``20 rounds, accuracy 0.95, loss
     0.21``."""
     if history and history[-1].is_of_evaluation_job and (results := history[-1].external):
-        return f"evaluated {f'{results.examples:,} examples ' if results.examples else ''}in {describe_silos(results)}"
+        examples = (get_overall(history[-1]) or results).examples
+        return f"evaluated {f'{examples:,} examples ' if examples else ''}in {describe_silos(results)}"
     restored, history = until_restored(history)
     values = sorted(final(history).items(), key=lambda item: item[0] == LOSS)
     shown = [f"{name} {value:.4g}{_noise(history[-1], name)}" for name, value in values]

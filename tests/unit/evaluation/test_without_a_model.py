@@ -12,6 +12,7 @@ from manifests import job_manifest
 from safetensors.numpy import save_file
 
 import umbel as api
+from umbel.cli import main
 
 CLIENT = """
 import umbel
@@ -99,3 +100,20 @@ def test_the_template_describes_an_evaluation():
 )
 def test_mistakes_are_found_before_the_job_starts(changes, message):
     assert message in umbel("simulate", write_job(**changes), "--out", "run", fails=True)
+
+
+def test_a_second_report_is_found_on_the_sample():
+    Path("validate.py").write_text("from umbel import script\nscript.report(20, m=0.5)\nscript.report(20, m=0.6)")
+    printed = umbel("simulate", write_job(**SCRIPT), "--out", "run", fails=True)
+    assert "spec.app.script: validate.py, line 3" in printed
+    assert "`report` is called twice" in printed
+
+
+def test_an_export_names_the_files_of_an_earlier_one(capsys):
+    umbel("simulate", write_job(), "--out", "run")
+    export = ["report", "run", "--export", "results"]
+    assert main.run(export) == main.run(export) == 0
+    assert capsys.readouterr().err == ""
+    Path("results/forest-silo-other.svg").touch()
+    assert main.run(export) == 0
+    assert "not from this export: forest-silo-other.svg;" in capsys.readouterr().err

@@ -101,7 +101,8 @@ def refusals(spec: Spec) -> Iterator[Fault]:
     if app.client != STAND_IN:
         yield Fault("spec.app.script", "is given as well as spec.app.client", "keep one of the two")
     if command.reads_data and not command.sample:
-        fault = f"is missing, and the server needs it as {DATA} to make the initial model"
+        purpose = "check the script" if spec.only_evaluates else "make the initial model"
+        fault = f"is missing, and the server needs it as {DATA} to {purpose}"
         yield Fault("spec.app.sample", fault, "name a file or folder with a few public or blank rows")
     common_faults = list(_config_faults("spec.app.config", app.config, command, app.config))
     yield from common_faults
