@@ -22,7 +22,7 @@ MAX_REDIRECTS = 10
 REDIRECT_STATUSES = (301, 302, 303, 307, 308)
 
 
-class HttpClient:
+class RegistryHttpClient:
     """Sends the requests for one registry. Its methods raise CliError, which names the host that has failed."""
 
     def __init__(self, registry: str, registry_url: URL, tls: ssl.SSLContext, proxy_notes: SharedNotes) -> None:

@@ -14,7 +14,7 @@ from yarl import URL
 
 from umbel.errors import CliError
 from umbel_operator.image_diff import logins
-from umbel_operator.image_diff.http_client import HttpClient, is_same_origin
+from umbel_operator.image_diff.http_client import RegistryHttpClient, is_same_origin
 from umbel_operator.image_diff.reference import DOCKER_HUB, DOCKER_HUB_HOST, ImageReference
 from umbel_operator.tunnel.password_guard import SharedNotes
 
@@ -41,7 +41,7 @@ class Repository:
             self._url = URL(f"{'http' if plain_http else 'https'}://{host}/v2/{image.path}")
         except ValueError:
             raise CliError(f"{image}: has an invalid host or port; correct the image's name") from None
-        self._client = HttpClient(image.registry, self._url, logins.tls_context(image.registry), proxy_notes)
+        self._client = RegistryHttpClient(image.registry, self._url, logins.tls_context(image.registry), proxy_notes)
         self._headers = {"Accept": ", ".join([*defaults.default_manifest_accepted_media_types, "*/*"])}
         self._login: logins.Login | None = None
         self._helper_error: CliError | None = None

@@ -10,7 +10,7 @@ from fractions import Fraction
 
 from umbel.common.subgroups import Subgroups
 from umbel.privacy.counts import ACCURACY
-from umbel.sdk.metric_kinds.base import Details, Kind, to_float
+from umbel.sdk.metric_kinds.base import Details, MetricKind, to_float
 from umbel.sdk.metric_kinds.intervals import t_half_width, wilson
 from umbel.sdk.metric_kinds.numbers import Mean
 from umbel.sdk.metric_kinds.registry import find_kind, get_kind
@@ -46,7 +46,7 @@ class MetricTotal:
     levels: dict[tuple[str, str], MetricTotal] = field(default_factory=dict)
 
     @property
-    def kind(self) -> Kind | None:
+    def kind(self) -> MetricKind | None:
         """The kind of a pooled metric on which all silos agree."""
         return find_kind(*self.kinds) if len(self.kinds) == 1 and self.cells else None
 
@@ -132,7 +132,7 @@ class MetricTotal:
         # For a share of the examples, Wilson's interval is better than a mean's t interval.
         return (of_share or of_kind) if MEAN in self.kinds else (of_kind or of_share)
 
-    def _compute_t_interval(self, kind: Kind) -> Details:
+    def _compute_t_interval(self, kind: MetricKind) -> Details:
         """Returns a mean's interval. Its half-width is rounded, so that it does not give the exact sum of squares."""
         if self.squares is None or self.examples < 2:
             return {}

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from umbel.report.charts import nice_ticks
 from umbel.report.records import SiloResults
 from umbel.report.validation.estimates import VALUE, Estimate
-from umbel.report.validation.plot import Axis, Figure, Plot, Point
+from umbel.report.validation.plot import Figure, Plot, PlotAxis, Point
 from umbel.sdk.metric_kinds.intervals import Z, wilson
 
 UNIT_TICKS = nice_ticks(0, 1)
@@ -99,7 +99,7 @@ def _proportion(successes: int, trials: int) -> tuple[float, float, float]:
 
 
 def _draw_roc(metrics: Sequence[ScoreGroups]) -> Figure:
-    plot = Plot(Axis("1 − specificity", UNIT_TICKS), Axis("Sensitivity", UNIT_TICKS))
+    plot = Plot(PlotAxis("1 − specificity", UNIT_TICKS), PlotAxis("Sensitivity", UNIT_TICKS))
     rows: list[Sequence[object]] = [("metric", "false_positive_rate", "sensitivity", "low", "high")]
     for number, groups in enumerate(metrics):
         counts = zip(accumulate(groups.negatives, initial=0), accumulate(groups.positives, initial=0), strict=True)
@@ -123,7 +123,7 @@ def _draw_calibration(metrics: dict[int, ScoreGroups]) -> Figure:
             series[number].append(point)
             rows.append((groups.name, negatives + positives, *point))
     ticks = nice_ticks(0, max(max(point) for points in series.values() for point in points))
-    plot = Plot(Axis("Predicted risk", ticks), Axis("Observed proportion", ticks))
+    plot = Plot(PlotAxis("Predicted risk", ticks), PlotAxis("Observed proportion", ticks))
     for number, points in series.items():
         plot.add_series(number, metrics[number].name, points, error_bars=True)
     plot.add_reference("Perfect calibration", DIAGONAL)
@@ -140,7 +140,7 @@ def _draw_decision_curve(metrics: dict[int, ScoreGroups]) -> Figure:
     prevalences = {groups.prevalence: groups.name for groups in metrics.values()}
     x_ticks = nice_ticks(0, max(points[-1].x for points in series.values()))
     y_ticks = nice_ticks(-0.1 * max(prevalences), 1.05 * max(prevalences), wanted=8)
-    plot = Plot(Axis("Threshold probability", x_ticks), Axis("Net benefit", y_ticks))
+    plot = Plot(PlotAxis("Threshold probability", x_ticks), PlotAxis("Net benefit", y_ticks))
     rows: list[Sequence[object]] = [("metric", "threshold", "net_benefit", "low", "high", "treat_all")]
     for number, groups in metrics.items():
         plot.add_series(number, groups.name, series[number])
@@ -163,8 +163,8 @@ def _draw_risks(groups: ScoreGroups) -> Figure:
 
     events, others = make_bars(groups.positives, 1), make_bars(groups.negatives, -1)
     heights = [height for _, _, height in events + others]
-    density = Axis("Density", nice_ticks(min(heights), max(heights), wanted=8), is_mirrored=True)
-    plot = Plot(Axis("Predicted risk", nice_ticks(0, min(1, 2 * groups.risks[0]))), density)
+    density = PlotAxis("Density", nice_ticks(min(heights), max(heights), wanted=8), is_mirrored=True)
+    plot = Plot(PlotAxis("Predicted risk", nice_ticks(0, min(1, 2 * groups.risks[0]))), density)
     plot.add_bars(3, f"With the outcome, above (n = {sum(groups.positives):,})", events)
     plot.add_bars(2, f"Without the outcome, below (n = {sum(groups.negatives):,})", others)
     rows = sorted((*span, *counts) for span, *counts in zip(spans, groups.positives, groups.negatives, strict=True))

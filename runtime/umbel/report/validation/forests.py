@@ -11,7 +11,7 @@ from umbel.report.heterogeneity import measure_heterogeneity
 from umbel.report.records import Record
 from umbel.report.svg import box, color, line, text
 from umbel.report.validation.estimates import VALUE, Estimate, list_estimates
-from umbel.report.validation.plot import Axis, Figure
+from umbel.report.validation.plot import Figure, PlotAxis
 from umbel.sdk.metric_kinds.intervals import Z
 
 # Sizes and positions in pixels.
@@ -79,7 +79,7 @@ def _draw(
     ends = [end for row in rows for end in (row.value, row.low, row.high) if end is not None]
     if is_difference:
         ends.append(0)
-    axis = Axis(metric, nice_ticks(min(ends), max(ends)))
+    axis = PlotAxis(metric, nice_ticks(min(ends), max(ends)))
     bottom = LINE * (len(rows) + 1)
 
     def place(value: float) -> float:

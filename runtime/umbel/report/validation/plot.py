@@ -40,7 +40,7 @@ class Point(NamedTuple):
     high: float
 
 
-class Axis(NamedTuple):
+class PlotAxis(NamedTuple):
     title: str
     ticks: Sequence[float]
     is_mirrored: bool = False  # ticks below zero show their magnitude
@@ -52,7 +52,7 @@ class Axis(NamedTuple):
 class Plot:
     """A square plot, which cuts off whatever lies outside its axes."""
 
-    def __init__(self, x: Axis, y: Axis) -> None:
+    def __init__(self, x: PlotAxis, y: PlotAxis) -> None:
         self._x_axis = x
         self._y_axis = y
         self._content: list[str] = []

@@ -20,7 +20,7 @@ Floats = NDArray[np.float64]
 Details = dict[str, Any]  # JSON for the round's record
 
 
-class Kind(ABC):
+class MetricKind(ABC):
     """One kind of metric, such as ``f1:macro``. In all methods, ``min_count`` is spec.privacy.minExamples.
 
     Attributes:

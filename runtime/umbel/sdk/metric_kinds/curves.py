@@ -6,7 +6,7 @@ import math
 
 import numpy as np
 
-from umbel.sdk.metric_kinds.base import Cells, Details, Kind, Sums, are_counts
+from umbel.sdk.metric_kinds.base import Cells, Details, MetricKind, Sums, are_counts
 from umbel.sdk.metric_kinds.calibration import compute_calibration
 from umbel.sdk.metric_kinds.histogram import ScoreHistogram
 from umbel.sdk.metric_kinds.intervals import Interval, average_intervals
@@ -19,7 +19,7 @@ SCORE_KEYS = 2**17  # the same for any score
 MAX_COLUMNS = 100
 
 
-class Curves(Kind):
+class Curves(MetricKind):
     """The base of these kinds, with a histogram for each of ``columns`` classes or labels.
 
     A key is columns × (2 × the score's bin + the truth) + the column.

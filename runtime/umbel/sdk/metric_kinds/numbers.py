@@ -8,7 +8,7 @@ from abc import abstractmethod
 from fractions import Fraction
 from typing import Any, NamedTuple
 
-from umbel.sdk.metric_kinds.base import Cells, Kind, Sums, are_counts, to_float
+from umbel.sdk.metric_kinds.base import Cells, MetricKind, Sums, are_counts, to_float
 from umbel.sdk.metric_kinds.intervals import Interval, Z
 from umbel.sdk.metric_kinds.layouts import MaskedLayout
 
@@ -20,7 +20,7 @@ def _in_order(numbers: Sums) -> list[Any]:
     return [numbers[key] for key in KEYS]
 
 
-class FourNumbers(Kind):
+class FourNumbers(MetricKind):
     """The base of these kinds. Each names its numbers in a tuple called ``Fields``."""
 
     layout = MaskedLayout(exact_numbers=len(KEYS))

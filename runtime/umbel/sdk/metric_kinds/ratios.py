@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from umbel.sdk.metric_kinds.base import Cells, Details, Floats, Kind, Sums, are_counts
+from umbel.sdk.metric_kinds.base import Cells, Details, Floats, MetricKind, Sums, are_counts
 from umbel.sdk.metric_kinds.intervals import Interval, average_intervals, wilson
 from umbel.sdk.metric_kinds.layouts import CLASSES, MaskedLayout, MatrixLayout
 
@@ -35,7 +35,7 @@ def totals_by_class(sums: Sums) -> Floats:
     return np.array([np.bincount(classes, weights, CLASSES) for classes, weights in rows], np.float64)
 
 
-class Ratio(Kind):
+class Ratio(MetricKind):
     """The base of these kinds, whose value is the mean of one ratio for each measured class."""
 
     has_classes = True

@@ -5,13 +5,13 @@ from __future__ import annotations
 import functools
 import re
 
-from umbel.sdk.metric_kinds.base import Kind
+from umbel.sdk.metric_kinds.base import MetricKind
 from umbel.sdk.metric_kinds.curves import BinaryCurve, MultiLabelCurve, OneVsRest
 from umbel.sdk.metric_kinds.layouts import MaskedLayout
 from umbel.sdk.metric_kinds.numbers import R2, Concordance, Mean, Rmse, StratifiedAuc
 from umbel.sdk.metric_kinds.ratios import ClassRatio, MultiLabelRatio
 
-KINDS: tuple[type[Kind], ...] = (
+KINDS: tuple[type[MetricKind], ...] = (
     Mean,
     Rmse,
     R2,
@@ -26,7 +26,7 @@ KINDS: tuple[type[Kind], ...] = (
 PLAIN = ""  # in place of a kind: a plain number, which is averaged over the silos
 
 
-def find_kind(name: str) -> Kind | None:
+def find_kind(name: str) -> MetricKind | None:
     try:
         return get_kind(name)
     except ValueError:
@@ -34,7 +34,7 @@ def find_kind(name: str) -> Kind | None:
 
 
 @functools.lru_cache(maxsize=256)
-def get_kind(name: str) -> Kind:
+def get_kind(name: str) -> MetricKind:
     """Returns the kind of this name, or raises ValueError."""
     for kind in KINDS:
         if match := re.fullmatch(kind.pattern, name):
