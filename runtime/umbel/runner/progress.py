@@ -188,13 +188,17 @@ class TerminalPresenter:
 
 
 def render(job: str, status: Status) -> RenderableType:
-    if not (status.total or status.round):
-        return Text.assemble((job, "bold"), "  ", ("Evaluation", "cyan"), "  ", (status.message, "dim"))
+    if not (status.total or status.round):  # an evaluation job has no rounds to show
+        return _title(job, status)
     return Group(_head(job, status), Text(), _table(status))
 
 
+def _title(job: str, status: Status) -> Text:
+    return Text.assemble((job, "bold"), "  ", (status.phase, "cyan"), "  ", (status.message, "dim"))
+
+
 def _head(job: str, status: Status) -> RenderableType:
-    title = Text.assemble((job, "bold"), "  ", (status.phase, "cyan"), "  ", (status.message, "dim"))
+    title = _title(job, status)
     done = max((r.round for r in status.history if r.committed), default=0)
     bar = Table.grid(padding=(0, 2))
     total = status.round if status.phase == job_states.COMPLETE else status.total
