@@ -13,6 +13,7 @@ from umbel import Client, Evaluation, Update
 from umbel.client.channel.process import CodeFault
 from umbel.client.connection import training_member
 from umbel.client.connection.member import RefusedError, Timing
+from umbel.client.loader import LoadError, load
 from umbel.client.protocol import messages
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.transport import TransportError
@@ -625,6 +626,9 @@ def _log_level(caplog):
     caplog.set_level(logging.INFO, logger="umbel.client")
 
 
-def test_only_fit_and_num_examples_are_mandatory():
-    with pytest.raises(TypeError, match="fit"):
-        type("Empty", (Client,), {})()
+EMPTY = Client()
+
+
+def test_a_client_without_methods_is_rejected_when_it_is_loaded():
+    with pytest.raises(LoadError, match="lacks `num_examples` and `fit`"):
+        load(f"{__name__}:EMPTY")

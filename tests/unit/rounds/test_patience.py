@@ -271,10 +271,10 @@ def test_a_silo_that_still_trains_is_not_counted_as_slow_to_evaluate(play: Play)
     assert play.engine.view(play.now).seconds_left == TIMEOUT
 
 
-def rounds_of(play: Play, seconds: float, count: int) -> None:
+def rounds_of(play: Play, seconds: float, count: int, **metrics: float) -> None:
     for _ in range(count):
         play.wait(seconds)
-        play.whole_round()
+        play.whole_round(**metrics)
 
 
 def test_the_expected_end_follows_the_pace_and_not_the_wait_for_silos() -> None:
@@ -301,7 +301,7 @@ def test_a_job_whose_total_is_only_a_cap_is_warned_in_its_last_quarter() -> None
     stop = {"stopWhen": {"metric": "loss", "atMost": 0.1}}
     play = long_rounds(total=100, rounds=stop, activeDeadlineSeconds=30_000)
     play.join_all()
-    rounds_of(play, 3_000, 7)
+    rounds_of(play, 3_000, 7, loss=1.0)
     assert not warned(play)
-    rounds_of(play, 3_000, 1)
+    rounds_of(play, 3_000, 1, loss=1.0)
     assert "unless it stops early" in warned(play)[warnings.DEADLINE_TOO_NEAR]
