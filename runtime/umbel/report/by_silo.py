@@ -52,12 +52,15 @@ def _list_results(record: Record) -> list[tuple[str, SiloResults]]:
     results: list[tuple[str, SiloResults]] = list(record.by_silo.items())
     if record.evaluate:
         intervals = {name: found["interval"] for name, found in record.pooled.items() if "interval" in found}
-        total = record.evaluation.get("examples")
+        examples = record.evaluation.get("examples")
+        kept_examples = record.evaluation.get("keptExamples")
+        total = kept_examples if ACCURACY in record.kept_metrics else examples
         # The record has the examples of all silos, so they are the accuracy's only if every silo has reported one.
         reported = [ACCURACY in own.metrics for own in record.by_silo.values() if own.role == "Train"]
         if total and ACCURACY in record.evaluate and all(reported) and not record.noise:
             intervals[ACCURACY] = accuracy_interval(ACCURACY, record.evaluate[ACCURACY], total)
-        results.append((POOLED, SiloResults("Train", total, record.evaluate, intervals)))
+        pooled = SiloResults("Train", examples, record.evaluate, intervals, kept_examples=kept_examples)
+        results.append((POOLED, pooled))
     if record.external and record.external.metrics:
         results.append((POOLED, record.external))
     return sorted(results, key=lambda named: named[1].role == "Evaluate")
@@ -69,7 +72,7 @@ def _add_initial_values(results: Sequence[tuple[str, SiloResults]], initial: Rec
     completed = []
     for silo, own in results:
         if silo == POOLED or own.role == "Evaluate":
-            metrics = before.get((silo, own.role, own.examples), {})
+            metrics = before.get((silo, own.role, own.kept_examples or own.examples), {})
             own = replace(own, baselines={name_gain(INITIAL, name): value for name, value in metrics.items()})
         completed.append((silo, own))
     return completed
@@ -94,9 +97,17 @@ def rows_of(record: Record, initial: Record | None = None) -> list[list[str]]:
                 titles[key] = title.format(metric=name)
     rows = [["silo", "role", "examples", *titles.values()]]
     for silo, own in results:
-        examples = "–" if own.examples is None else f"{own.examples:,}"
+        examples = _describe_examples(own, record.kept_metrics)
         rows.append([silo, ROLES.get(own.role, own.role), examples, *(_cell(own, name) for name in titles)])
     return rows
+
+
+def _describe_examples(results: SiloResults, kept_metrics: Sequence[str]) -> str:
+    """Returns a text such as "150", or "150 (auc, loss: 200)" if metrics of the round before have another count."""
+    text = "–" if results.examples is None else f"{results.examples:,}"
+    if results.kept_examples in (None, results.examples):
+        return text
+    return f"{text} ({', '.join(name for name in kept_metrics if name in results.metrics)}: {results.kept_examples:,})"
 
 
 def _cell(found: SiloResults, name: str) -> str:

@@ -26,6 +26,7 @@ EVALUATION_FIELDS = (
     "by_silo",
     "external",
     "omitted",
+    "kept_metrics",
 )
 
 
@@ -42,6 +43,7 @@ class SiloResults:
         kinds: The kind of each metric, which is empty for a mean over silos. Releases before 0.9 stored none.
         pooled: The curves and further statistics of each pooled metric.
         omitted: How many of the ``silos`` are not behind a metric.
+        kept_examples: The number of examples behind the record's ``kept_metrics``.
     """
 
     role: str
@@ -54,6 +56,7 @@ class SiloResults:
     kinds: Mapping[str, str] = field(default_factory=dict)
     pooled: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     omitted: Mapping[str, int] = field(default_factory=dict)
+    kept_examples: int | None = None
 
     @classmethod
     def parse(cls, data: Mapping[str, Any]) -> SiloResults:
@@ -70,6 +73,7 @@ class SiloResults:
             kinds=dict(data.get("kinds", {})),
             pooled=dict(data.get("pooled", {})),
             omitted=dict(data.get("omitted", {})),
+            kept_examples=None if data.get("keptExamples") is None else int(data["keptExamples"]),
         )
 
 
@@ -124,6 +128,7 @@ class Record:
     restored_round: int = 0  # the one whose model this closing round has brought back
     omitted: Mapping[str, int] = field(default_factory=dict)  # training silos that are not behind a pooled value
     subgroups: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)  # see `umbel.aggregation.subgroup_rows`
+    kept_metrics: Sequence[str] = ()  # those that this closing round has from the round before
 
     @property
     def is_of_evaluation_job(self) -> bool:
@@ -179,6 +184,7 @@ def parse(data: Mapping[str, Any]) -> Record:
         by_silo={str(silo): SiloResults.parse(found) for silo, found in dict(data.get("bySilo") or {}).items()},
         omitted=dict(data.get("omitted") or {}),
         subgroups=dict(data.get("subgroups") or {}),
+        kept_metrics=tuple(str(name) for name in data.get("keptMetrics") or ()),
         external=SiloResults.parse(data["external"]) if data.get("external") else None,
     )
 
