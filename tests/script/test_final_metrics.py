@@ -132,6 +132,13 @@ def test_an_unchanged_closing_round_keeps_the_gains_and_the_values_by_silo(tmp_p
     assert {gain["metric"]: gain["silos"] for gain in gains} == {"loss": 3, "test_loss": 3}
 
 
+def test_a_missing_gain_is_not_called_final_before_the_test_set(tmp_path: Path, capfd) -> None:
+    study = make_study(tmp_path, "script.exchange(); returned = script.report(5, test_loss=49)")
+    run = study.simulate("train.py", "{data}", metrics=METRICS, results={"bySilo": True, "compareWith": ["Alone"]})
+    assert "after a closing round may still give one" in read_output(capfd)
+    assert "no comparison" not in " ".join(run.warnings)
+
+
 def test_kept_metrics_are_shown_with_their_own_number_of_examples(tmp_path: Path) -> None:
     study = make_study(tmp_path, "script.exchange(); returned = script.report(5, test_loss=49)")
     run = study.simulate("train.py", "{data}", metrics=METRICS, results={"bySilo": True})

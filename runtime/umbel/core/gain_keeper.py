@@ -25,6 +25,7 @@ from umbel.rounds.view import View
 NO_COMPARISON = "NoComparison"  # the kind of the warning
 NOT_EVALUATED = "the last model has no published evaluation"
 REPORT_AT_THE_END = "a script has to report after its last exchange, also after a closing round"
+MAY_FOLLOW = "a test set that the script reports after a closing round may still give one"
 NO_VALUE = "the metric has no published value for the last model"
 NO_DIRECTION = "spec.metrics does not say which values of the metric are better"
 SOURCES = {
@@ -49,6 +50,7 @@ class GainKeeper:
         self._by_silo = spec.results.by_silo
         self._test_silos = spec.test_silos
         self._not_evaluated = f"{NOT_EVALUATED}; {REPORT_AT_THE_END}" if spec.app.script else NOT_EVALUATED
+        self._has_script = bool(spec.app.script)
         self._needed = count_needed_silos(spec.privacy.min_cohort, by_silo=self._by_silo)
         self._ranges = {metric.name: metric.range for metric in spec.metrics}
         self._directions = {metric.name: metric.direction for metric in spec.metrics}
@@ -161,5 +163,7 @@ class GainKeeper:
                 # The reasons that are about one metric come last.
                 reason = min(reasons, key=lambda reason: (reason == NO_VALUE, reason == NO_DIRECTION))
                 faults.append(f"{baseline} gives no comparison, since {reason}")
+        if faults and self._has_script and view.phase not in job_states.ENDED:
+            faults.append(MAY_FOLLOW)
         warning = {NO_COMPARISON: f"spec.results.compareWith: {'; '.join(faults)}"} if faults else {}
         return replace(view, warnings={**view.warnings, **warning})
