@@ -21,7 +21,6 @@ from dataclasses import replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from umbel.aggregation.metric_total import accuracy_interval as accuracy_interval
 from umbel.aggregation.metric_total import without_figures
 from umbel.aggregation.release import BELOW_MIN_EXAMPLES, Floors, Reducer, ReleasedMetrics, Releaser
 from umbel.aggregation.subgroup_rows import LevelCensus, plan_rows, publish_rows

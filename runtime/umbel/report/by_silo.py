@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from umbel.aggregation.metric_total import accuracy_interval
 from umbel.common.baselines import ALONE, BEST_ALONE, INITIAL, name_gain
 from umbel.common.console_table import format_table
-from umbel.core.evaluation_sums import accuracy_interval
 from umbel.privacy.counts import ACCURACY
 from umbel.report.metric_notes import list_caveats
 from umbel.report.models import name_model, select_results
 from umbel.report.parts import section, table
 from umbel.report.records import Record, SiloResults
-from umbel.report.validation.estimates import estimate_lines
+from umbel.report.validation.estimates import choose_decimals, estimate_lines
 
 TEST_SILOS_NOTE = "In this job, test silos have neither trained the model nor helped choose it."
 CELLS_NOTE = (
@@ -115,7 +115,8 @@ def _cell(found: SiloResults, name: str) -> str:
         return f"{found.baselines[name]:.4g}"
     if name not in found.metrics:
         return "–"
-    interval = " to ".join(f"{end:.3f}" for end in found.intervals.get(name, ()))
+    ends = found.intervals.get(name, ())
+    interval = " to ".join(f"{end:.{choose_decimals(*ends)}f}" for end in ends)
     return f"{found.metrics[name]:.4g}" + (f" [{interval}]" if interval else "")
 
 

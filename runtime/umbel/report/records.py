@@ -312,7 +312,8 @@ def spread_columns(record: Record) -> dict[str, float]:
 def headline(record: Record) -> dict[str, float]:
     """Returns what a comparison shows of a model: its metrics, those of the test set, and the worst tenths."""
     worst = {name: value for name, value in spread_columns(record).items() if name.endswith(" worst tenth")}
-    return {**record.evaluate, **_tested(record), **worst}
+    evaluated = record.external.metrics if record.external and record.is_of_evaluation_job else record.evaluate
+    return {**evaluated, **_tested(record), **worst}
 
 
 def metric_names(records: Iterable[Record]) -> list[str]:

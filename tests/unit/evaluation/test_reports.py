@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+from dataclasses import replace
 from xml.etree import ElementTree
 
 import numpy as np
@@ -12,9 +14,17 @@ from statsmodels.stats.meta_analysis import combine_effects
 
 from umbel import metrics
 from umbel.analytics.report.training_export import export_training
+from umbel.common.failure import CODE
+from umbel.common.silo_rows import SiloRow
+from umbel.errors import CliError
+from umbel.report.by_silo import rows_of
+from umbel.report.metric_notes import list_caveats
 from umbel.report.page import Report, render
-from umbel.report.validation.estimates import Estimate
+from umbel.report.records import headline
+from umbel.report.validation.estimates import Estimate, list_estimates
 from umbel.report.validation.forests import draw_forests
+from umbel.report.validation.methods import write_methods
+from umbel.runner.progress import measured
 from umbel.server.released_rounds import without_silos
 
 from .releasing import release, split
@@ -56,6 +66,7 @@ def test_the_export_has_shared_figures_and_plain_names(tmp_path):
     notes = (tmp_path / "notes.txt").read_text("utf-8")
     assert "one row per patient" in notes
     assert "across hospitals" in notes
+    assert f"{3 * ILL.sum()} examples had the outcome" in notes
     assert "secure aggregation" not in notes
     page = render(report)
     assert "<script>" not in page
@@ -69,6 +80,7 @@ def test_the_forest_plot_has_heterogeneity_and_counts_what_it_omits():
     (forest,) = draw_forests(record)
     expected = combine_effects(np.mean(samples, axis=1), stats.sem(samples, axis=1) ** 2)
     assert "omits 1 of 4 test silos" in forest.caption
+    assert "spec.privacy.minExamples" in forest.caption
     assert float(forest.caption.split("Q = ")[1].split(",")[0]) == pytest.approx(expected.q, rel=0.05)
     assert [row[0] for row in forest.points] == ["silo", "a", "b", "c", ""]
     assert "the pooled m omits 1 silo" in render(report_of(record))
@@ -113,3 +125,99 @@ def test_subgroups_stay_out_of_the_status():
 )
 def test_an_estimate_shows_the_digits_that_its_interval_needs(numbers, text):
     assert Estimate("m", "value", "", 100, *numbers).format() == text
+
+
+def test_a_subgroups_accuracy_has_wilsons_interval():
+    levels = ["a"] * 50 + ["b"] * 5
+    accuracy = metrics.by_subgroup(metrics.mean, np.arange(55) >= 8, groups={"g": levels})
+    found = release([(55, {"accuracy": accuracy})] * 3, results={"subgroups": {"g": ["a", "b"]}})
+    for subgroup, (right, size) in {"g=a": (126, 150), "g=b": (15, 15)}.items():
+        expected = stats.binomtest(right, size).proportion_ci(method="wilson")
+        assert found.estimate("accuracy", subgroup=subgroup)[1:] == pytest.approx(tuple(expected), abs=0.001)
+
+
+@pytest.mark.parametrize("value", [0, 0.1, 1])
+def test_equal_values_have_no_interval(value):
+    found = release([(60, {"m": metrics.mean(np.full(60, value))})] * 3, results={"bySilo": True})
+    assert found.estimate() == (pytest.approx(value), None, None)
+    assert "95%" not in write_methods(found.record, has_masks=False)
+    assert "95%" not in next(draw_forests(found.record)).caption
+
+
+def test_a_clipped_mean_has_no_interval_and_the_report_says_so():
+    mean = metrics.by_subgroup(metrics.mean, RISK + 5, groups={"g": ["a", "b"] * 150})
+    found = release([(300, {"m": mean})] * 3, declared={"min": 0, "max": 1}, results={"subgroups": {"g": ["a", "b"]}})
+    assert found.estimate() == found.estimate(subgroup="g=a") == (1, None, None)
+    page = render(report_of(found.record))
+    assert "m lies outside its range" in page
+    assert "m in g=a lies outside its range" in page
+
+
+def test_a_single_silo_has_its_overall_calibration_but_no_curves():
+    found = release([(300, {"m": metrics.auc(ILL, RISK)})], results={"bySilo": True})
+    assert found.estimate(statistic="brier")[0] == pytest.approx(np.mean((ILL - RISK) ** 2), abs=0.001)
+    assert found.record.by_silo["a"].pooled["m"].keys() == {"statistics"}
+    methods = write_methods(found.record, has_masks=False)
+    assert "DeLong" in methods
+    assert "calibration slope" in methods
+    assert "figures" not in methods
+    assert measured(0, [found.record]) == "evaluated 300 examples in 1 silo"
+
+
+@pytest.mark.parametrize("masks", ["", "Everyone"])
+def test_the_methods_say_why_a_miscounted_metric_has_no_interval(masks):
+    values = {"m": metrics.auc(ILL, RISK), "e": metrics.mean(RISK), "s": metrics.stratified_auc(ILL, RISK)}
+    methods = write_methods(release([(299, values), (300, values), (300, values)], masks=masks).record, has_masks=False)
+    for name in values:
+        assert f"the values of {name} give no interval" in methods
+    for claim in ("DeLong", "t intervals", "paired", "calibration slope"):
+        assert claim not in methods
+
+
+def test_the_methods_name_the_interval_of_a_macro_auc():
+    record = release([(300, {"m": metrics.auc(ILL, np.c_[1 - RISK, RISK], label="macro")})] * 3).record
+    assert "the mean of their DeLong limits" in write_methods(record, has_masks=False)
+
+
+def test_the_export_keeps_the_decimals_of_a_large_mean(tmp_path):
+    export_training(report_of(release(split(metrics.mean, RISK + 1234567)).record), tmp_path, "study")
+    (row,) = pd.read_csv(tmp_path / "estimates.csv").itertuples()
+    expected = stats.ttest_1samp(RISK + 1234567, 0).confidence_interval()
+    assert (row.low, row.high) == pytest.approx(tuple(expected), abs=0.001)
+
+
+def test_a_comparison_shows_the_metrics_of_an_evaluation_job():
+    assert headline(release([(300, {"m": 0.5})] * 3).record) == {"m": 0.5}
+
+
+def test_the_table_of_silos_has_no_rounds():
+    report = report_of(release([(300, {"m": 0.5})] * 3).record)
+    for failure in ("", CODE):
+        page = render(replace(report, silos=[SiloRow("a", "Ended", rounds="All", failure=failure)]))
+        assert "round" not in page.partition("<body>")[2]
+
+
+@pytest.mark.parametrize("masks", ["", "Everyone"])
+@pytest.mark.parametrize(
+    ("missing", "examples", "note"), [(20, 840, "only 840 of the examples"), (1, 900, "some of the examples have no")]
+)
+def test_a_metric_with_missing_values_has_its_own_count_unless_they_are_few(masks, missing, examples, note):
+    values = {"m": metrics.mean(np.where(np.arange(300) < missing, np.nan, RISK)), "whole": metrics.mean(RISK)}
+    record = release([(300, values)] * 3, masks=masks).record
+    assert {row.metric: row.examples for row in list_estimates(record)} == {"m": examples, "whole": 900}
+    (notice,) = list_caveats(record)
+    assert notice.startswith(note)
+
+
+def test_the_export_of_a_failed_job_names_the_failure(tmp_path):
+    with pytest.raises(CliError, match=r"has failed \(NothingEvaluated\)"):
+        export_training(
+            Report("study", "Failed", "NothingEvaluated", total=0, settings={}, records=[]), tmp_path, "run"
+        )
+
+
+def test_the_table_by_silo_shows_only_the_accurate_digits_of_a_t_interval():
+    record = release([(300, {"m": metrics.mean(100 * RISK)})], results={"bySilo": True}).record
+    low, high = stats.ttest_1samp(100 * RISK, 0).confidence_interval()
+    shown = re.fullmatch(r".* \[(\d+\.\d) to (\d+\.\d)\]", rows_of(record)[1][-1])
+    assert list(map(float, shown.groups())) == pytest.approx([low, high], abs=0.1)

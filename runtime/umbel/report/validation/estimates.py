@@ -36,10 +36,15 @@ class Estimate(NamedTuple):
         """Returns text like ``0.863 (0.839 to 0.887)``, with more decimals if a small mean needs them."""
         if self.low is None or self.high is None:
             return f"{self.value:.4g}"
-        is_rounded = all(round(end, 3) == end for end in (self.low, self.high))
-        half_width = (self.high - self.low) / 2 or abs(self.value)
-        decimals = 3 if is_rounded else max(0, 1 - math.floor(math.log10(half_width)))
+        decimals = choose_decimals(self.low, self.high)
         return f"{self.value:z.{decimals}f} ({self.low:z.{decimals}f} to {self.high:z.{decimals}f})"
+
+
+def choose_decimals(low: float, high: float) -> int:
+    """Returns how many decimals of an interval are accurate. A t interval's half-width has two significant digits."""
+    if all(round(end, 3) == end for end in (low, high)):
+        return 3
+    return max(0, 1 - math.floor(math.log10((high - low) / 2 or abs(low))))
 
 
 def get_overall(record: Record) -> SiloResults | None:
