@@ -65,7 +65,7 @@ def predict(rows: pd.DataFrame) -> list:
 
 def export_values(run: str) -> pd.Series:
     umbel("report", run, "--export", "results")
-    table = pd.read_csv("results/estimates.csv", converters={"subgroup": str})
+    table = pd.read_csv("results/estimates.csv", dtype={"subgroup": str}).fillna({"subgroup": ""})
     return table.set_index(["metric", "statistic", "subgroup"])["value"]
 
 

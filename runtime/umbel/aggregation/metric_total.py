@@ -113,15 +113,18 @@ class MetricTotal:
             details["moreValues"] = True
         return details | kind.caveats(self.cells)
 
-    def describe_coverage(self, evaluated: int, min_count: int) -> Details:
+    def describe_coverage(self, evaluated: int, *, silos: int, min_count: int) -> Details:
         """Returns the metric's own number of examples if it is below ``evaluated``, such as after missing values.
 
-        It says only that there are fewer if the difference would be a small count, or if the metric counts pairs.
+        It says only that there are fewer if the metric counts pairs, or if the difference would reveal a small count
+        or the size of one of the ``silos`` that has no value.
         """
         if self.examples >= evaluated:
             return {}
-        may_show = evaluated - self.examples >= min_count and get_kind(*self.kinds).is_additive
-        return {"examples": self.examples} if may_show else {"fewerExamples": True}
+        reveals_nothing = evaluated - self.examples >= min_count and self.members == silos
+        if reveals_nothing and get_kind(*self.kinds).is_additive:
+            return {"examplesWithValue": self.examples}
+        return {"fewerExamples": True}
 
     def choose_interval(self, name: str, value: float, details: Details) -> list[float]:
         """Returns the interval to publish with the value, given its `details`; [] if there is none."""
@@ -153,5 +156,5 @@ def accuracy_interval(name: str, value: float, examples: int) -> list[float]:
 
 def without_figures(details: Details) -> Details:
     """Returns the further statistics and the caveats among a metric's details, without its interval and counts."""
-    keys = ("statistics", "labels", "omittedLabels", "clipped", "moreValues", "examples", "fewerExamples")
+    keys = ("statistics", "labels", "omittedLabels", "clipped", "moreValues", "examplesWithValue", "fewerExamples")
     return {key: details[key] for key in keys if key in details}

@@ -160,7 +160,8 @@ class EvaluationSums:
             released,
             values={name: value for name, value in released.values.items() if name not in rare},
             pooled={
-                name: details | sums.sums[name].describe_coverage(sums.examples, min_examples)
+                name: details
+                | sums.sums[name].describe_coverage(sums.examples, silos=sums.members, min_count=min_examples)
                 for name, details in released.pooled.items()
                 if name not in rare
             },

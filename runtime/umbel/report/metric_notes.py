@@ -45,8 +45,8 @@ def describe_caveats(pooled: Mapping[str, Mapping[str, Any]], omitted: Mapping[s
         if details.get("omittedLabels"):
             count = f"{details['omittedLabels']} of {details['labels']} labels"
             yield f"{name} leaves out {count}, for lack of positive or of negative examples in any silo"
-        if "examples" in details:
-            yield f"only {details['examples']:,} of the examples have a value for {name}"
+        if "examplesWithValue" in details:
+            yield f"only {details['examplesWithValue']:,} of the examples have a value for {name}"
         if details.get("fewerExamples") and name not in omitted:
             yield f"some of the examples have no value for {name}, but are included in its number of examples"
         if details.get("clipped"):

@@ -198,15 +198,19 @@ def test_the_table_of_silos_has_no_rounds():
 
 
 @pytest.mark.parametrize("masks", ["", "Everyone"])
-@pytest.mark.parametrize(
-    ("missing", "examples", "note"), [(20, 840, "only 840 of the examples"), (1, 900, "some of the examples have no")]
-)
-def test_a_metric_with_missing_values_has_its_own_count_unless_they_are_few(masks, missing, examples, note):
+@pytest.mark.parametrize(("missing", "note"), [(20, "only 840 of the examples"), (1, "some of the examples have no")])
+def test_a_note_counts_the_examples_with_a_value_unless_few_are_missing(masks, missing, note):
     values = {"m": metrics.mean(np.where(np.arange(300) < missing, np.nan, RISK)), "whole": metrics.mean(RISK)}
     record = release([(300, values)] * 3, masks=masks).record
-    assert {row.metric: row.examples for row in list_estimates(record)} == {"m": examples, "whole": 900}
+    assert {row.metric: row.examples for row in list_estimates(record)} == {"m": 900, "whole": 900}
     (notice,) = list_caveats(record)
     assert notice.startswith(note)
+
+
+def test_no_note_reveals_the_size_of_an_omitted_silo():
+    with_values, without_values = ((300, {"m": metrics.mean(values)}) for values in (RISK, RISK * np.nan))
+    record = release([with_values] * 3 + [without_values], masks="").record
+    assert list_caveats(record) == ["the pooled m omits 1 silo with too few examples or no value for it"]
 
 
 def test_the_export_of_a_failed_job_names_the_failure(tmp_path):

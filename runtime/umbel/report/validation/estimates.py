@@ -61,8 +61,8 @@ def _list_results(record: Record) -> Iterator[tuple[str, str, Mapping[str, Any]]
     if overall is None:
         return
     for name, value in overall.metrics.items():
-        numbers = {VALUE: value, "interval": overall.intervals.get(name, ())}
-        yield name, "", {"examples": overall.examples, **overall.pooled.get(name, {}), **numbers}
+        numbers = {"examples": overall.examples, VALUE: value, "interval": overall.intervals.get(name, ())}
+        yield name, "", {**overall.pooled.get(name, {}), **numbers}
         for variable, published in record.subgroups.items():
             for row in published.get("rows", ()):
                 if name in row["metrics"]:

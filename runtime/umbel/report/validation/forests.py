@@ -25,7 +25,8 @@ WHY_OMITTED = (
     "A value is withheld if its examples, or those of one class, are fewer than spec.privacy.minExamples. A rare class "
     "also withholds the value of the smallest other silo, because it could otherwise be found by subtraction."
 )
-SILO_EXAMPLES = "A silo's number of examples includes any that have no value for this metric."
+SILO_EXAMPLES = "The numbers of examples include any that have no value for this metric."
+SUBGROUP_EXAMPLES = "A subgroup counts its examples with a value for this metric, and the last row counts all examples."
 
 
 def draw_forests(record: Record) -> Iterator[Figure]:
@@ -33,7 +34,7 @@ def draw_forests(record: Record) -> Iterator[Figure]:
     overall = {estimate.metric: estimate for estimate in values if not estimate.subgroup}
     for name in overall:
         if rows := [estimate for estimate in values if estimate.metric == name and estimate.subgroup]:
-            yield _draw(rows, overall[name], by="subgroup", notes=[])
+            yield _draw(rows, overall[name], by="subgroup", notes=[SUBGROUP_EXAMPLES])
     silos = {silo: own for silo, own in record.by_silo.items() if own.role == "Evaluate"}
     kinds = record.external.kinds if record.external else {}
     listed = len(silos) + (record.external.missing if record.external else 0)
