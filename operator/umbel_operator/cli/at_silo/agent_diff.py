@@ -28,6 +28,10 @@ from umbel_operator.tunnel.password_guard import SharedNotes
 
 ANNOUNCED_BYTES = 50 * 10**6  # a larger download takes long enough to need a word
 COLORS = {"+": "green", "-": "red", "@": "cyan"}
+UNSEEN_CHANGES = (
+    "the request has changed since you last saw it, and this command compares only images; "
+    "read the request with `umbel agent pending` before you approve it"
+)
 
 
 @click.command("diff")
@@ -48,9 +52,11 @@ def diff_command(
     JOB is the NAME that `pending` shows, the job's name, or NAMESPACE/JOB. PATH limits the files, as in /app.
     """
     state = AgentState.of(**where)
-    known = find_job(job, state)
+    known = find_job(job, state, shows_whole_request=False)
     request = known.request
     _refuse_unless_image_runs(request, state.site)
+    if known.has_unseen_changes:
+        click.echo(f"umbel: {UNSEEN_CHANGES}", err=True)
     same = approval_of_same_image(request, known.answers)
     earlier = None if against else earlier_approval(request, known.answers)
     if same:

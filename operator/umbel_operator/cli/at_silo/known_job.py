@@ -25,27 +25,39 @@ class KnownJob:
             refuses, or that is gone.
         recorded: The audit record, if this user may read it.
         answers: This silo's answers for all images, not only for this job's image.
+        has_unseen_changes: Whether `approve` refuses the job's name, because this user was shown another version.
     """
 
     request: ApprovalRequest
     stored: StoredApprovals | None
     recorded: Sequence[chain.Entry]
     answers: Sequence[ImageAnswer]
+    has_unseen_changes: bool = False
 
 
-def find_job(name: str, state: AgentState) -> KnownJob:
-    """Notes the request as shown, so that `approve` refuses its name if it changes afterwards. Raises CliError."""
+def find_job(name: str, state: AgentState, *, shows_whole_request: bool = True) -> KnownJob:
+    """Finds a job and notes its request as shown, so that `approve` refuses its name if it changes afterwards.
+
+    Args:
+        shows_whole_request: If False, the note about another version stays, so that `approve` keeps refusing.
+
+    Raises:
+        CliError: If no job or more than one job has that name.
+    """
     waiting = stored_requests(state) if state.site.policy.approval == "Manual" else []
     stores = {stored for _, stored in waiting}
     request = named(name, [request for request, _ in waiting])
     if request is None:
         entire = chain.read(state.run(lambda storage: storage.record.parts())).entries
         return KnownJob(_find_recorded(name, entire), None, entire, known_answers(entire, stores))
-    with contextlib.suppress(OSError):  # `approve --digest` checks the request without this note
-        ShownRequests(state.folder).show([request])
+    shown = ShownRequests(state.folder)
+    has_unseen_changes = not shows_whole_request and any(shown.changed(request, alias) for alias in request.job_names)
+    if not has_unseen_changes:
+        with contextlib.suppress(OSError):  # `approve --digest` checks the request without this note
+            shown.show([request])
     approvals = next(stored for candidate, stored in waiting if candidate is request)
     recorded = read_record_if_allowed(state)
-    return KnownJob(request, approvals, recorded or (), known_answers(recorded, stores))
+    return KnownJob(request, approvals, recorded or (), known_answers(recorded, stores), has_unseen_changes)
 
 
 def last_decisions(recorded: Sequence[chain.Entry]) -> dict[str, chain.Entry]:

@@ -108,3 +108,18 @@ async def test_cron_hears_of_each_new_request_once_and_that_counts_as_no_look(si
     assert "second-x" in await silo.command("pending", "--new")
     with pytest.raises(CliError, match="was changed after"):
         await silo.command("approve", "second")
+
+
+@pytest.mark.parametrize("first_look", [("pending",), ("diff", "second")])
+async def test_diff_is_no_look_at_a_changed_request(silo: ReviewingSilo, first_look: tuple[str, ...]) -> None:
+    await silo.ask("second", FIRST)
+    await silo.command(*first_look)
+    await silo.change_image("second", FIRST.replace("@", ":v2@"))
+    await silo.command("diff", "second")
+    for name in ("second", "second-x"):
+        with pytest.raises(CliError, match="was changed after"):
+            await silo.command("approve", name)
+
+    await silo.command("pending")
+    await silo.command("diff", "second")
+    assert "approved second-x" in await silo.command("approve", "second")
