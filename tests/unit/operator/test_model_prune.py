@@ -88,9 +88,11 @@ def prune(*options: str, fails: bool = False) -> str:
     ("options", "left"),
     [
         ([], [2, 3, 4, 6, 9]),
-        (["--all-users"], [3, 4, 6, 9]),
+        (["--all-users"], [2, 3, 4, 6, 9]),
+        (["--all-users", "--include-newest"], [3, 4, 6]),
         (["--include-unfetched"], [2, 4, 9]),
-        (["--include-unknown"], [2, 3, 6, 9]),
+        (["--include-unknown"], [2, 3, 4, 6, 9]),
+        (["--include-unknown", "--include-newest"], [2, 3, 6]),
         (["--include-newest"], [2, 3, 4, 6]),
         (["study", *EVERYTHING], []),
         (["--older-than=15d", *EVERYTHING], [5, 6, 9]),
@@ -144,6 +146,16 @@ def test_an_evaluation_or_analysis_does_not_displace_a_trained_model(hub: Hub, r
     hub.one(CLAIM, "study-model-10")["metadata"]["annotations"][names.MODEL] = json.dumps(result)
     prune("--yes")
     assert hub.days() == [9, 10]
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+@pytest.mark.parametrize(("by", "left"), [("ada", [10]), ("grace", [9, 10]), ("", [9, 10])])
+def test_only_the_same_submitter_displaces_a_model(hub: Hub, by: str, left: list[int], is_deleted: bool) -> None:
+    hub.add_job(10, by=by)
+    if is_deleted:
+        hub.delete_job()
+    prune("--yes", "--all-users")
+    assert hub.days() == left
 
 
 def test_no_flag_removes_what_a_job_has_or_continues_from(hub: Hub) -> None:

@@ -364,7 +364,7 @@ def _still_needs(job: Object, volume: volumes.ModelVolume) -> bool:
 @model.command("prune")
 @click.argument("job", required=False, callback=_job_name)
 @click.option("--all-users", is_flag=True, help="Also remove the volumes of jobs that you did not submit.")
-@click.option("--include-newest", is_flag=True, help="Also remove the newest model of each job name.")
+@click.option("--include-newest", is_flag=True, help="Also remove the newest model of each submitter and job name.")
 @click.option("--include-unfetched", is_flag=True, help="Also remove models that nobody has fetched.")
 @click.option(
     "--include-unknown",
@@ -388,8 +388,8 @@ def prune(
 ) -> None:
     """Remove the model volumes of your deleted jobs, or only of those named JOB.
 
-    It lists the volumes, and asks before it removes any. It keeps the newest model of each name, models that nobody has
-    fetched, and volumes that an unfinished job continues from.
+    It lists the volumes, and asks before it removes any. It keeps the newest model of each submitter and name, models
+    that nobody has fetched, and volumes that an unfinished job continues from.
     """
 
     async def plan(kube: Kube) -> list[PlannedVolume]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from umbel_operator import names
@@ -43,8 +43,10 @@ def plan_pruning(
         jobs: All jobs of that namespace, listed after the volumes so that no new job is missed.
         caller: The user's name, or "" if it is unknown.
     """
-    existing = {names.job_uid(job) for job in jobs}
-    usable = [volume for volume in volumes if volume.uid and not volume.removing]
+    existing = {names.job_uid(job): job for job in jobs}
+    usable = [
+        with_submitter(volume, existing.get(volume.uid)) for volume in volumes if volume.uid and not volume.removing
+    ]
     newest = _newest_models([volume for volume in usable if volume.has_final_model or volume.uid not in existing])
 
     def keep_reason(volume: ModelVolume) -> str:
@@ -56,6 +58,13 @@ def plan_pruning(
         return ", ".join(_protections(volume, scope, caller, is_newest=volume.name in newest))
 
     return [PlannedVolume(volume, keep_reason(volume)) for volume in usable if volume.uid not in existing]
+
+
+def with_submitter(volume: ModelVolume, job: Object | None) -> ModelVolume:
+    """Adds the submitter from the volume's job, if that exists. The volume itself names it only after the deletion."""
+    if job is None:
+        return volume
+    return replace(volume, submitter=(job["metadata"].get("annotations") or {}).get(names.SUBMITTER, ""))
 
 
 def _protections(volume: ModelVolume, scope: PruneScope, caller: str, *, is_newest: bool) -> list[str]:
@@ -75,15 +84,15 @@ def _protections(volume: ModelVolume, scope: PruneScope, caller: str, *, is_newe
 
 
 def _newest_models(volumes: Sequence[ModelVolume]) -> set[str]:
-    """Returns the newest volumes of each job name.
+    """Returns the newest volumes of each submitter and job name. Those without a submitter form one group.
 
     A failed or interrupted job does not displace a complete one, nor does an evaluation or analysis a trained model.
     """
-    latest = {volume.job: volume.name for volume in volumes if volume.may_have_model}
+    latest = {(volume.submitter, volume.job): volume.name for volume in volumes if volume.may_have_model}
     by_completion = sorted(volumes, key=lambda volume: volume.finished)
-    complete = {volume.job: volume.name for volume in by_completion if volume.has_final_model}
+    complete = {(volume.submitter, volume.job): volume.name for volume in by_completion if volume.has_final_model}
     trained = {
-        volume.job: volume.name
+        (volume.submitter, volume.job): volume.name
         for volume in by_completion
         if volume.has_final_model and volume.round != 0 and not has_results(volume)
     }
