@@ -1,4 +1,4 @@
-"""The images that a person in this silo has approved, and has not since denied. Pure."""
+"""The images that a person in this silo has approved or denied. Pure."""
 
 from __future__ import annotations
 
@@ -46,7 +46,12 @@ def current_answers(requests: Mapping[str, ApprovalRequest], answers: Answers) -
 
 
 def approved_beside(image: str, answers: Iterable[ImageAnswer]) -> list[ImageAnswer]:
-    """Returns the approvals that still hold for images of the same repository, the latest first.
+    """Returns the approvals that still hold for images of the same repository, the latest first."""
+    return [answer for answer in answered_beside(image, answers) if answer.verdict == "Approved"]
+
+
+def answered_beside(image: str, answers: Iterable[ImageAnswer]) -> list[ImageAnswer]:
+    """Returns the last answer to each image of the same repository, the latest first.
 
     An image that was named only by a tag is left out, since nobody knows any more what it had then.
     """
@@ -56,7 +61,7 @@ def approved_beside(image: str, answers: Iterable[ImageAnswer]) -> list[ImageAns
         if digest_of(answer.image) and repository_of(answer.image) == repository:
             latest.pop(digest_of(answer.image), None)
             latest[digest_of(answer.image)] = answer
-    return [answer for answer in reversed(latest.values()) if answer.verdict == "Approved"]
+    return list(reversed(latest.values()))
 
 
 def repository_of(image: str) -> str:

@@ -1,7 +1,8 @@
-"""Finds the image that this silo has approved before a job's, for `pending`, `show` and `diff`."""
+"""Finds the image that this silo has approved or denied before a job's, for `pending`, `show` and `diff`."""
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterable, Sequence
 
 from umbel_operator.agent.audit import approved_images
@@ -43,13 +44,29 @@ def approved_by(answer: ImageAnswer) -> str:
     return printable(f"approved by {answer.by} at {answer.at}")
 
 
+def denied_image_lines(request: ApprovalRequest, answers: Iterable[ImageAnswer]) -> list[str]:
+    """Offers a comparison with the repository's last reviewed image, if that image was denied.
+
+    It is never the default, because the comparison hides all that the two images share, which nobody has approved.
+    """
+    last = next(iter(approved_images.answered_beside(request.image, answers)), None)
+    if last is None or last.verdict != "Denied" or digest_of(last.image) == digest_of(request.image):
+        return []
+    command = shlex.join(["umbel", "agent", "diff", request.name, "--against", last.image])
+    return [
+        printable(f"Another image of this repository was denied by {last.by} at {last.at}."),
+        printable(f"`{command}` shows only what has changed since."),
+    ]
+
+
 def review_lines(request: ApprovalRequest, answers: Sequence[ImageAnswer], site: SiteFile) -> list[str]:
-    """Says what this silo has already approved of the job's repository. A site that runs no image gets no line."""
+    """Says what this silo has already reviewed of the job's repository. A site that runs no image gets no line."""
     if site.local_code:
         return []
     if same := approval_of_same_image(request, answers):
         return [f"This image was {approved_by(same)}."]
+    lines = []
     if earlier := earlier_approval(request, answers):
         command = f"umbel agent diff {request.name}"
-        return [f"Another image of this repository was {approved_by(earlier)}.", f"`{command}` shows what differs."]
-    return []
+        lines = [f"Another image of this repository was {approved_by(earlier)}.", f"`{command}` shows what differs."]
+    return [*lines, *denied_image_lines(request, answers)]
