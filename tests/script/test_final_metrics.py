@@ -139,6 +139,18 @@ def test_a_missing_gain_is_not_called_final_before_the_test_set(tmp_path: Path, 
     assert "no comparison" not in " ".join(run.warnings)
 
 
+def test_a_final_report_without_new_names_keeps_the_gains_with_local_parameters(tmp_path: Path) -> None:
+    study = make_study(tmp_path, "script.exchange(); returned = script.report(15, loss=49, auc=0.7)")
+    path = study.folder / "train.py"
+    source = path.read_text().replace('{"w": np.zeros(1)}', '{"w": np.zeros(1), "own": np.zeros(1)}')
+    path.write_text(source.replace("10 * n, loss=", "10 * n, auc=np.nan, loss="))  # the loop publishes no auc
+    spec = {"model": {"localParameters": ["own"]}, "results": {"bySilo": True, "compareWith": ["Alone"]}}
+    run = study.simulate("train.py", "{data}", metrics=[{"name": "auc"}], **spec)
+    assert read_recorded(run) == pytest.approx({"loss": MEAN_N / 2})
+    gains = json.loads((run.path / "model.record.json").read_text())["gains"]
+    assert {gain["metric"]: gain["silos"] for gain in gains} == {"loss": 3, "auc": 0}
+
+
 def test_kept_metrics_are_shown_with_their_own_number_of_examples(tmp_path: Path) -> None:
     study = make_study(tmp_path, "script.exchange(); returned = script.report(5, test_loss=49)")
     run = study.simulate("train.py", "{data}", metrics=METRICS, results={"bySilo": True})

@@ -57,6 +57,10 @@ class ReportedValues:
     def was_sent(self, name: str) -> bool:
         return name in self._sent
 
+    def has_new_name(self, names: Collection[str]) -> bool:
+        """Whether a name is neither published nor that of a validation whose value the job has withheld."""
+        return not all(name in self.published or self._has_validation(name) for name in names)
+
     def find_repeated(self, validated: Validated) -> dict[str, float]:
         """Returns the published values of the metrics that have the same count and value as when last sent."""
         repeated = {}

@@ -548,9 +548,11 @@ class ScriptRun(ABC):
         """Answers the evaluation of a closing round that has changed nothing, and returns the newly sent names.
 
         Published metrics are not replaced: the script may have measured another module than it has sent, as after
-        ``model = torch.load(…)``.
+        ``model = torch.load(…)``. Without a new name, the last validation is sent again.
         """
-        metrics = self._reported.resolve_names(validated.metrics, self._client.task.metrics)
+        metrics = ScriptMetrics()
+        if self._reported.has_new_name(validated.metrics):
+            metrics = self._reported.resolve_names(validated.metrics, self._client.task.metrics)
         for name in self._reported.published:
             metrics.pop(name, None)
         if metrics:
