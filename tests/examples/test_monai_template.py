@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 import pytest
 from commands import umbel as command
-from templates import alone
+from templates import alone, simulate
 
 import umbel
 
@@ -31,7 +31,7 @@ def test_it_learns_and_releases_the_dice_of_all_scans(job: Path, tmp_path: Path)
 
     folders = [job / "data/examples-1", job / "data/examples-2", (job / "data/examples-3").rename(tmp_path / "own")]
     scripts = [alone(job, "--data", folder, "--epochs", 0) for folder in folders]
-    command("simulate", job, "--rounds", 2, "--out", tmp_path / "run", "--data", f"examples-3={folders[2]}")
+    simulate(job, "--rounds", 2, "--out", tmp_path / "run", "--data", f"examples-3={folders[2]}")
     (history,) = (tmp_path / "run").rglob("history.jsonl")
     first, last = (json.loads(line)["evaluate"] for line in history.read_text().splitlines())
     assert last["loss"] < first["loss"]

@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 from commands import umbel
-from templates import alone
+from templates import alone, simulate
 
 pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("default")]
 
 
 def learns(job: Path) -> None:
-    umbel("simulate", job, "--rounds", 2, "--out", job / "run")
+    simulate(job, "--rounds", 2, "--out", job / "run")
     (history,) = (job / "run").rglob("history.jsonl")
     first, last = (json.loads(line)["evaluate"] for line in history.read_text().splitlines())
     assert last["loss"] < first["loss"]
