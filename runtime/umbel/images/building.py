@@ -154,7 +154,7 @@ def _with_left_out(error: CodeFailed, left_out: list[results.JobResult]) -> CliE
         return error
     named = [result for result in left_out if result.path.name in str(error)] or left_out
     lines = " or ".join(f"!{result.pattern}" for result in named[:MOST_NAMED])
-    return CliError(f"{error}. If it needs a job's result that was left out, add the line {lines} to the ignore file")
+    return CliError(f"{error}. If it needs a file that was left out, add the line {lines} to the ignore file")
 
 
 def _with_published_base(error: BuilderFailed, builder: Builder, chosen: str) -> CliError:

@@ -1,4 +1,4 @@
-"""Keeps the models, records and reports of jobs out of an image, which every silo can read.
+"""Keeps the manifests, models, records and reports of jobs out of an image, which every silo can read.
 
 They are recognized by the marks that Umbel writes into them, and not by their names. Each build lists them anew at the
 end of the ignore file, since that is the one way to leave a file out that every builder knows. If that file cannot be
@@ -20,6 +20,9 @@ from typing import NamedTuple
 from umbel.errors import CliError
 from umbel.images import context
 from umbel.images.context import Rule
+from umbel.images.packages import MAX_MANIFEST_BYTES
+from umbel.job import JobError
+from umbel.manifest.read import mapping
 from umbel.report.style import STYLE
 from umbel.server.initial_model import OF_SCRIPT
 
@@ -35,10 +38,11 @@ CARD_MARK = re.compile(rb"(?m)^(This is the model after round \d+ of |The model 
 RUN_MARK = re.compile(rb'\{\s*"uid":\s*"[^"]*",\s*"source":')
 EXPORT = "an exported model"
 RUN = "the directory of a run"
+MANIFEST = "a job's manifest"
 
 
 class JobResult(NamedTuple):
-    """A result of a job: a file, or the folder of an export or a run.
+    """A job's manifest or result: a file, or the folder of an export or a run.
 
     Attributes:
         path: The path relative to the job's folder.
@@ -145,6 +149,8 @@ def _recognize(folder: Path, paths: Iterable[Path]) -> Iterator[JobResult]:
     and run.json stand for their folders."""
     for path in paths:
         kind = _kind(folder / path) if context.has_content(folder / path) else ""
+        if kind == MANIFEST and path == Path("job.yaml"):
+            continue  # the generated ignore file lists it, so the author has chosen to let it in
         marked = path.parent if kind in (EXPORT, RUN) else path
         if kind and marked.parts:
             yield JobResult(marked, kind)
@@ -169,4 +175,16 @@ def _kind(path: Path) -> str:
             metadata = json.loads(file.read(header_bytes)).get("__metadata__")
             if isinstance(metadata, dict) and MODEL_MARKS & metadata.keys() and OF_SCRIPT not in metadata:
                 return "a model"
+        if _is_manifest(path):
+            return MANIFEST
     return ""
+
+
+def _is_manifest(path: Path) -> bool:
+    """Whether the file is a FederatedJob, which names the job's silos and gets a new digest in each build."""
+    if path.suffix not in (".yaml", ".yml", ".json") or path.stat().st_size > MAX_MANIFEST_BYTES:
+        return False
+    try:
+        return b"FederatedJob" in path.read_bytes() and mapping(path).get("kind") == "FederatedJob"
+    except JobError:
+        return False

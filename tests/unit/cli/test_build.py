@@ -453,6 +453,24 @@ def test_results_are_left_out_by_their_marks(job: Path, fetched: Path, tmp_path:
     assert ignore.read_text() == f"!about\n{own}!exported\n"
 
 
+def test_manifests_of_any_name_stay_out_of_the_image(job: Path, tmp_path: Path) -> None:
+    install_docker(tmp_path, DOCKER)
+    evaluation = job.with_name("test.yaml")
+    shutil.copy(job, evaluation)
+    job.with_name("settings.yaml").write_text("about: FederatedJob\n")
+    assert run(["build", str(evaluation), f"--push={PUSH}"]) == 0
+    assert listed_results(job) == ["test.yaml"]
+    assert run(["build", str(job), f"--push={PUSH}"]) == 0
+    assert listed_results(job) == ["test.yaml"]
+    evaluation.write_text(evaluation.read_text().replace("sha256:ab", "sha256:cd"))
+    assert is_up_to_date(job, BuildSettings(PUSH))
+
+    ignore = job.with_name(".dockerignore")
+    ignore.write_text(ignore.read_text() + "!test.yaml\n")
+    assert run(["build", str(job), f"--push={PUSH}"]) == 0
+    assert listed_results(job) == []
+
+
 def test_a_read_only_folder_builds_without_its_results(
     job: Path, fetched: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -484,7 +502,7 @@ def test_a_run_is_left_out_whole_unless_the_job_starts_from_its_model(job: Path,
     assert listed_results(job) == ["first"]
     job.write_text(job.read_text() + "  model: {initial: {from: Checkpoint, uri: first/model.safetensors}}\n")
     assert run(["build", str(job), "--base=base"]) == 0
-    assert listed_results(job) == ["first/model.record.json", "first/report.html"]
+    assert listed_results(job) == ["first/job.yaml", "first/model.record.json", "first/report.html"]
 
 
 def test_a_containerfile_that_copies_a_result_by_name_still_builds(job: Path, fetched: Path, tmp_path: Path) -> None:
