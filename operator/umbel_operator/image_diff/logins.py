@@ -8,7 +8,7 @@ import os
 import ssl
 import subprocess
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -36,11 +36,13 @@ class Login:
         basic: The user name and password, encoded for HTTP Basic authentication.
         identity_token: An OAuth refresh token, which the token service exchanges for an access token.
         registry_token: A bearer token that the registry accepts directly.
+        source: The file or credential helper that has supplied the login, for messages.
     """
 
     basic: str = ""
     identity_token: str = ""
     registry_token: str = ""
+    source: str = ""
 
 
 def find_login(image: ImageReference) -> Login | None:
@@ -48,7 +50,7 @@ def find_login(image: ImageReference) -> Login | None:
     for file in _login_files():
         try:
             if login := _login_in(json.loads(file.read_bytes().strip() or b"{}"), image):
-                return login
+                return replace(login, source=f"{login.source}, named in {file}" if login.source else str(file))
         except (FileNotFoundError, PermissionError):  # sudo and su leave another user's folders in the environment
             continue
         except (OSError, ValueError, TypeError, AttributeError):
@@ -153,9 +155,10 @@ def _ask_helper(helper: str, server: str) -> Login | None:
         user, secret = answer["username"], answer["secret"]
     except (ValueError, KeyError, AttributeError):
         raise failure("its answer is not JSON with a Username and a Secret") from None
-    return _stored_login(
+    login = _stored_login(
         {"identitytoken": secret} if user == HELPER_TOKEN_USER else {"username": user, "password": secret}
     )
+    return replace(login, source=program) if login else None
 
 
 def tls_context(registry: str) -> ssl.SSLContext:

@@ -130,6 +130,11 @@ class Repository:
     def _login_error(self) -> CliError:
         if self._helper_error is not None:
             return self._helper_error
-        problem = "refuses your login" if self._login else "asks for a login"
         registry = self.image.registry
-        return CliError(f"{self.image}: {registry} {problem}; run `podman login {registry}` or `docker login`")
+        commands = f"`podman login {registry}` or `docker login {registry}`"
+        if self._login is None:
+            return CliError(f"{self.image}: {registry} asks for a login; run {commands}")
+        return CliError(
+            f"{self.image}: {registry} refuses your login from {self._login.source}; remove that login, or renew it "
+            f"with {commands}"
+        )

@@ -117,6 +117,7 @@ async def test_a_login_of_the_engines_is_accepted(config: dict) -> None:
         ({"credsStore": "empty"}, "asks for a login"),
         ({"auths": {"HOST/other": {"auth": VALID}}}, "asks for a login"),
         ({"auths": STALE}, "refuses your login"),
+        ({"auths": STALE}, r"your login from /\S+/config.json; .*`docker login 127.0.0.1:\d+`"),
         ({"auths": 3}, "config.json: .*cannot be read"),
     ],
 )
@@ -124,6 +125,16 @@ async def test_a_failed_login_names_its_cause(config: dict, message: str) -> Non
     async with serving(registry()) as host:
         with pytest.raises(CliError, match=message):
             await download(host, config)
+
+
+async def test_a_refused_login_names_the_file_that_hides_dockers(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("REGISTRY_AUTH_FILE", str(tmp_path / "podman.json"))
+    async with serving(registry()) as host:
+        (tmp_path / "podman.json").write_text(json.dumps({"auths": STALE}).replace("HOST", host))
+        with pytest.raises(CliError, match=r"refuses your login from /\S+/podman.json;"):
+            await download(host, {"auths": {"HOST": {"auth": VALID}}})
 
 
 async def test_a_public_image_needs_no_working_helper() -> None:
