@@ -48,6 +48,7 @@ class Differences:
         texts: The old and the new text of each file whose diff is shown, by path. None means that there was no text.
         cut: The paths whose diffs exceed the limits.
         elsewhere: The number of changes outside the paths that were asked for.
+        missing: The paths that were asked for, and that neither image has.
     """
 
     settings: list[ValueChange]
@@ -58,6 +59,7 @@ class Differences:
     texts: Mapping[str, tuple[bytes | None, bytes]]
     cut: set[str]
     elsewhere: int
+    missing: list[str]
 
 
 def compare(
@@ -72,7 +74,7 @@ def compare(
     Raises:
         CliError: An image cannot be read or reviewed.
     """
-    old_files, new_files = _filesystems(old, new, reader)
+    old_files, new_files = _filesystems(old, new, reader, within)
     every_change = _file_changes(old_files, new_files)
     changes = [change for change in every_change if _is_within(change.path, within)]
     before = _installation(old, old_files, reader)
@@ -90,11 +92,12 @@ def compare(
         texts=_text_pairs(old, new, shown, reader),
         cut={change.path for change in edits[len(shown) :]},
         elsewhere=len(every_change) - len(changes),
+        missing=_missing_paths(within, old_files, new_files),
     )
 
 
-def _filesystems(old: Side, new: Side, reader: LayerReader) -> tuple[Filesystem, Filesystem]:
-    """Returns both filesystems, without the shared bottom layers if those cannot affect the differences."""
+def _filesystems(old: Side, new: Side, reader: LayerReader, within: Sequence[str]) -> tuple[Filesystem, Filesystem]:
+    """Returns both filesystems, without the shared bottom layers if those cannot affect the report."""
     pairs = zip(old.image.layers, new.image.layers, strict=False)
     shared = len(list(itertools.takewhile(lambda pair: pair[0] == pair[1], pairs)))
     # From the top, so that the job's own code is the first to get into the cache.
@@ -104,10 +107,16 @@ def _filesystems(old: Side, new: Side, reader: LayerReader) -> tuple[Filesystem,
                 reader.entries(side.source, layer)
     new_files = _filesystem(new, reader, first_layer=shared)
     old_files = _filesystem(old, reader, first_layer=shared)
-    if shared and not old_files.covers_same_paths(new_files):
+    if shared and (not old_files.covers_same_paths(new_files) or _missing_paths(within, old_files, new_files)):
         new_files = _filesystem(new, reader, first_layer=0)
         old_files = _filesystem(old, reader, first_layer=0)
     return old_files, new_files
+
+
+def _missing_paths(paths: Sequence[str], old: Filesystem, new: Filesystem) -> list[str]:
+    return [
+        path for path in paths if not any(_is_within(known, [path]) for known in itertools.chain(old.files, new.files))
+    ]
 
 
 def _filesystem(side: Side, reader: LayerReader, first_layer: int) -> Filesystem:

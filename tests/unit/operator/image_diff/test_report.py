@@ -117,6 +117,12 @@ def test_a_mistyped_path_does_not_read_as_if_nothing_differed(images: Images) ->
     assert lines[-1] == "Not shown: 1 in other files. Leave out PATH to see them."
 
 
+def test_only_a_path_that_neither_image_has_is_reported_as_missing(images: Images) -> None:
+    paths = ["/", "/app", "/app/trian.py", "/opt/lib/torch.py"]
+    lines = images.diff(images.image(BASE, CODE), images.image(BASE, EDITED), within=paths)
+    assert [line.partition(". ")[0] for line in lines if "Neither" in line] == ["Neither image has /app/trian.py"]
+
+
 def test_deleted_files_and_folders(images: Images) -> None:
     lines = after(images, layer(file("opt/lib/.wh.torch.py"), file("opt/lib/.wh.extra")))
     deleted = [line.removeprefix("  deleted  ") for line in lines if line.startswith("  deleted  ")]
