@@ -84,6 +84,8 @@ def _job(job: JobAtSilo) -> Iterator[Statement]:
         yield Statement("Method", "It computes statistics over the tables of several silos, in these steps:", steps)
     elif terms is not None and terms.program:
         yield Statement("Method", "It computes results from sums over several silos, by this program:", terms.program)
+    elif terms is not None and terms.only_evaluates(job.site.silo):
+        yield Statement("Method", "It evaluates a model on this silo's data, and does not train here.")
     else:
         yield Statement("Method", "It trains or evaluates a model together with other silos.")
     yield _code(job)

@@ -35,13 +35,14 @@ FOR_MEMBERS = (
 )
 
 
-def details(request: ApprovalRequest, known: Iterable[ApprovalRequest] = ()) -> Iterator[str]:
+def details(request: ApprovalRequest, known: Iterable[ApprovalRequest] = (), silo: str = "") -> Iterator[str]:
     """Yields the lines that describe a request.
 
     The terms are text from the hub, so non-ASCII characters are escaped to keep the text from controlling the terminal.
 
     Args:
         known: All requests that the silo has.
+        silo: The silo's name, which determines its role in the job.
     """
     if request.submitter:
         yield f"The hub says that {json.dumps(request.submitter)} has submitted it."
@@ -62,6 +63,8 @@ def details(request: ApprovalRequest, known: Iterable[ApprovalRequest] = ()) -> 
     except ValueError:
         yield f"Its terms are not understood: {json.dumps(request.terms)}"
         return
+    if terms.only_evaluates(silo):
+        yield "This silo only evaluates a model. It does not train."
     if terms.program or terms.preparation:
         yield REVEALING
     fields = asdict(terms) | {"by_silo": terms.by_silo or None}

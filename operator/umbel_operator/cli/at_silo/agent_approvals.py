@@ -117,7 +117,7 @@ def _describe(
             *_mapping_lines(request, state),
             *comparison_lines(request, state),
         ]
-        lines = [*_asked_for(request), *of_site, *details(request, [other for other, _ in known])]
+        lines = [*_asked_for(request), *of_site, *details(request, [other for other, _ in known], state.site.silo)]
         click.echo("\n  ".join([f"\n{request.name}:", *lines]))
     if refused := _refused_lines(recorded or ()):
         click.echo("\n  ".join(["\nThe site file refuses these jobs:", *refused]))

@@ -12,6 +12,7 @@ from unit.operator.hub.world import SILOS, World
 
 from umbel.common.script_command import STAND_IN
 from umbel.privacy.terms import JobTerms
+from umbel_operator.agent.approvals.details import details
 from umbel_operator.agent.decisions.policy import decide
 from umbel_operator.agent.decisions.series import JobSeries, check_present
 from umbel_operator.agent.values import federatedclient
@@ -103,6 +104,12 @@ def test_agents_accept_a_script_whose_job_has_terms(spec: dict[str, Any]) -> Non
     for request in sent_by_the_hub(spec):
         assert request.terms
         assert verdict(request) == ("PolicyAllows", "the policy approves automatically")
+
+
+def test_only_a_test_silo_is_told_that_it_does_not_train() -> None:
+    line = "This silo only evaluates a model. It does not train."
+    requests = sent_by_the_hub(STUDY | MASKS)
+    assert [sent.silo for sent in requests if line in details(request_of(sent), silo=sent.silo)] == [SILOS[3]]
 
 
 def test_a_silo_does_not_sign_the_terms_of_peers_with_other_arguments() -> None:
