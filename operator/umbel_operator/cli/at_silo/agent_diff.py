@@ -17,7 +17,12 @@ from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.storage.membership import FileStore
 from umbel_operator.agent.values.request import ApprovalRequest
 from umbel_operator.cli.at_silo.agent_state import AgentState, silo_options
-from umbel_operator.cli.at_silo.earlier_images import approval_of_same_image, approved_by, earlier_approval
+from umbel_operator.cli.at_silo.earlier_images import (
+    approval_of_same_image,
+    approved_by,
+    denied_image_lines,
+    earlier_approval,
+)
 from umbel_operator.cli.at_silo.known_job import find_job
 from umbel_operator.image_diff.image import Layer, read_image
 from umbel_operator.image_diff.layer_reader import LayerReader, UnreviewableImageError
@@ -63,10 +68,13 @@ def diff_command(
         _print([f"The job's image was {approved_by(same)}.", *_command_lines(same, request)])
         if earlier:
             _print(["So the following differences are not new."])
+    denied = [] if same or against else denied_image_lines(request, known.answers)
     if not against and earlier is None:
         if same:
             return
-        raise CliError(_nothing_reviewed(request))
+        raise CliError("\n".join([_nothing_reviewed(request), *denied]))
+    for line in denied:
+        click.echo(line, err=True)
     within = [posixpath.normpath("/" + path.lstrip("/")) for path in paths]
     notes = FileStore(state.folder).proxy_notes()
     try:
@@ -78,7 +86,8 @@ def diff_command(
 
 def _refuse_unless_image_runs(request: ApprovalRequest, site: SiteFile) -> None:
     if site.local_code:
-        raise CliError(f"this silo does not run the job's image, but the code in: {', '.join(site.local_code)}")
+        folders = ", ".join(site.local_code)
+        raise CliError(f"this silo does not run the job's image, but the code in: {folders}; review that code instead")
     # The hub has chosen the name, and must not choose to which host this command connects.
     if not allows_image(site, request.image):
         raise CliError(escaped(f"{request.image}: policy.images does not allow it, so it is not read"))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -12,7 +13,7 @@ from unit.operator.agent.reviewing import ReviewingSilo
 
 from umbel.errors import CliError
 from umbel_operator.agent.audit.approved_images import ImageAnswer, approved_beside
-from umbel_operator.agent.decisions.policy import ALLOWED
+from umbel_operator.agent.decisions.policy import ALLOWED, DENIED
 
 REPOSITORY = "registry.example.org:5000/fl/study"
 FIRST, SECOND, THIRD = (f"{REPOSITORY}@sha256:{digit * 64}" for digit in "123")
@@ -66,6 +67,20 @@ async def test_a_denied_image_is_nothing_to_compare_with(silo: ReviewingSilo) ->
         await silo.command("diff", "second")
 
 
+async def test_after_a_request_for_changes_the_denied_image_is_offered(silo: ReviewingSilo) -> None:
+    reviewed, corrected = (image.replace("study", "new") for image in (SECOND, THIRD))
+    await silo.ask("second", reviewed)
+    await silo.command("deny", "second", "--until-changed")
+    await silo.reaches("second", DENIED)
+    assert "--against" not in await silo.command("pending", "--all")
+
+    await silo.change_image("second", corrected)
+    offer = f"`umbel agent diff second-x --against {reviewed}`"
+    assert offer in await silo.command("pending")
+    with pytest.raises(CliError, match=re.escape(offer)):
+        await silo.command("diff", "second")
+
+
 async def test_an_approval_does_not_cover_the_image_to_which_its_job_was_changed(silo: ReviewingSilo) -> None:
     await silo.ask("second", SECOND)
     await silo.command("approve", "second")
@@ -93,7 +108,7 @@ async def test_no_registry_is_asked_that_the_site_file_does_not_allow(silo: Revi
 async def test_a_site_that_runs_its_own_code_has_no_image_to_review(silo: ReviewingSilo) -> None:
     await silo.ask("second", SECOND)
     assert ANOTHER not in await AskingSilo.command(silo, "pending")
-    with pytest.raises(CliError, match="does not run the job's image"):
+    with pytest.raises(CliError, match=r"does not run the job's image.*; review that code instead"):
         await AskingSilo.command(silo, "diff", "second")
 
 
