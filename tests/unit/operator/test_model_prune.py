@@ -241,3 +241,49 @@ def test_remove_asks_which_volume(hub: Hub, monkeypatch: pytest.MonkeyPatch, ans
     monkeypatch.setattr(model, "has_terminal", lambda: True)
     CliRunner().invoke(model.rm, ["study", "-n", "default"], input=answer)
     assert hub.days() == left
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+@pytest.mark.parametrize(
+    ("by", "is_terminal", "options", "answer", "is_removed"),
+    [
+        ("grace", True, [], "\n", False),
+        ("grace", True, [], "y\n", True),
+        ("grace", True, ["--yes"], "", True),
+        ("grace", False, [], "", True),
+        ("ada", True, [], "", True),
+    ],
+)
+def test_remove_names_another_submitter_and_asks_in_a_terminal(
+    hub: Hub,
+    monkeypatch: pytest.MonkeyPatch,
+    by: str,
+    is_terminal: bool,
+    options: list[str],
+    answer: str,
+    is_removed: bool,
+    is_deleted: bool,
+) -> None:
+    hub.add_job(10, by=by)
+    if is_deleted:
+        hub.delete_job()
+    monkeypatch.setattr(model, "has_terminal", lambda: is_terminal)
+    done = CliRunner().invoke(model.rm, ["study", "-n", "default", "--uid=10", *options], input=answer)
+    assert done.exit_code == 0
+    assert ("a job that grace submitted" in done.stderr) == (by == "grace")
+    assert hub.days() == ([1, 9] if is_removed else [1, 9, 10])
+    if not is_terminal:
+        assert done.stdout == "study-model-10: removed\n"
+
+
+@pytest.mark.parametrize("by", ["ada", "grace"])
+def test_get_says_when_the_name_has_passed_to_a_colleague(hub: Hub, monkeypatch: pytest.MonkeyPatch, by: str) -> None:
+    monkeypatch.setattr(volumes, "fetch", AsyncMock(return_value=(3, "sha256:0")))
+    hub.add_job(10, by=by)
+    done = CliRunner().invoke(model.get, ["study", "-n", "default"])
+    assert done.stdout == "study.safetensors: round 3, sha256:0\n"
+    if by == "ada":
+        assert done.stderr == ""
+    else:
+        assert "now a job of grace" in done.stderr
+        assert "09 (created 2027-01-09" in done.stderr

@@ -29,7 +29,14 @@ from umbel_operator.cli.options import CONTEXT, KUBECONFIG, with_hub
 from umbel_operator.cli.output import is_special
 from umbel_operator.cli.prune_options import DRY_RUN, OLDER_THAN, YES, confirm_removal, describe_action, has_terminal
 from umbel_operator.cli.results import job_report, job_results, volumes
-from umbel_operator.cli.results.pruning import PlannedVolume, PruneScope, has_ended, is_continuing, plan_pruning
+from umbel_operator.cli.results.pruning import (
+    PlannedVolume,
+    PruneScope,
+    has_ended,
+    is_continuing,
+    plan_pruning,
+    with_submitter,
+)
 from umbel_operator.cli.table import show
 from umbel_operator.conditions import find, is_true
 from umbel_operator.kube import FEDERATED_JOB, PVC, ApiError, Kube, Object
@@ -213,6 +220,8 @@ def get(
     async def work(kube: Kube) -> str:
         found = await readable(kube, namespace or kube.access.namespace, job, uid, pod_labels)
         live = await job_of(kube, found)  # before the copy, which is final only if the job had ended by then
+        if uid is None:
+            await _warn_of_own_earlier_job(kube, with_submitter(found, live))
         message = await copy(kube, found)
         if not (best or found.has_other_best_model):  # the mark says that the volume has no uncopied model
             await _record_fetch(kube, found, live)
@@ -228,6 +237,19 @@ def get(
         return f"{out}: round {number}, {digest}" + ("" if found.has_final_model else "; the job is not Complete")
 
     click.echo(with_hub(kubeconfig, context, work), err=is_special(out))
+
+
+async def _warn_of_own_earlier_job(kube: Kube, volume: volumes.ModelVolume) -> None:
+    """Warns if the job is another user's, and the caller has the volume of an earlier job of that name."""
+    earlier = [
+        other
+        for other in await volumes.find(kube, volume.namespace, volume.job)
+        if volume.submitter and other.submitter not in ("", volume.submitter) and not other.removing
+    ]
+    caller = await find_caller(kube) if earlier else ""
+    if own := [other for other in earlier if other.submitter == caller]:
+        remedy = f"for your own job of that name, give --uid: {_listed(own)}"
+        click.echo(f"warning: {volume.job} is now a job of {_printable_submitter(volume)}; {remedy}", err=True)
 
 
 async def _record_fetch(kube: Kube, volume: volumes.ModelVolume, job: Object | None) -> None:
@@ -320,13 +342,17 @@ def _conditions(job: Object | None) -> list[Object]:
 @model.command("remove")
 @JOB
 @UID
+@click.option("--yes", is_flag=True, help="Do not ask before removing the volume of another user's job.")
 @NAMESPACE
 @KUBECONFIG
 @CONTEXT
-def rm(job: str, uid: str | None, namespace: str | None, kubeconfig: Path | None, context: str | None) -> None:
+def rm(
+    job: str, uid: str | None, yes: bool, namespace: str | None, kubeconfig: Path | None, context: str | None
+) -> None:
     """Delete the model volume of JOB. This cannot be undone.
 
-    If several jobs had that name, it asks which one you mean. Without a terminal, it takes the job that exists now.
+    If several jobs had that name, it asks which one you mean. It also asks if another user submitted the job. Without a
+    terminal it asks nothing: it takes the job that exists now, and only warns of another submitter.
     """
     if uid is None and has_terminal():
         matches = with_hub(
@@ -334,8 +360,8 @@ def rm(job: str, uid: str | None, namespace: str | None, kubeconfig: Path | None
         )
         uid = _ask_which_volume(matches)
 
-    async def work(kube: Kube) -> str:
-        volume = await volume_of(kube, namespace or kube.access.namespace, job, uid)
+    async def find_removable(kube: Kube, wanted_uid: str | None) -> volumes.ModelVolume:
+        volume = await volume_of(kube, namespace or kube.access.namespace, job, wanted_uid)
         live = await job_of(kube, volume)
         if live is not None and not has_ended(live):
             raise CliError(f"{job}: has not ended; delete it first, or wait")
@@ -343,9 +369,33 @@ def rm(job: str, uid: str | None, namespace: str | None, kubeconfig: Path | None
             if _still_needs(other, volume):
                 words = f"job {other['metadata']['name']} continues it and has no round yet; wait, or delete that job"
                 raise CliError(f"{job}: {words}")
-        return f"{volume.name}: {await _remove(kube, volume)}"
+        return with_submitter(volume, live)
 
-    click.echo(with_hub(kubeconfig, context, work))
+    async def choose(kube: Kube) -> tuple[volumes.ModelVolume, str]:
+        volume = await find_removable(kube, uid)
+        return volume, await _other_submitter(kube, volume)
+
+    chosen, submitter = with_hub(kubeconfig, context, choose)
+    if submitter:
+        click.echo(f"warning: {chosen.name} belongs to a job that {submitter} submitted", err=True)
+        if has_terminal() and not yes and not click.confirm("Remove it permanently?", err=True):
+            click.echo("nothing was removed")
+            return
+
+    async def remove(kube: Kube) -> str:
+        # The answer may have taken long, so the volume has to qualify again.
+        return await _remove(kube, await find_removable(kube, chosen.uid))
+
+    click.echo(f"{chosen.name}: {with_hub(kubeconfig, context, remove)}")
+
+
+async def _other_submitter(kube: Kube, volume: volumes.ModelVolume) -> str:
+    """Returns the printable name of the volume's submitter, or "" if there is none or it is the caller."""
+    return _printable_submitter(volume) if volume.submitter and volume.submitter != await find_caller(kube) else ""
+
+
+def _printable_submitter(volume: volumes.ModelVolume) -> str:
+    return "".join(filter(str.isprintable, volume.submitter))
 
 
 def _ask_which_volume(found: list[volumes.ModelVolume]) -> str | None:
@@ -428,7 +478,7 @@ async def _plan_pruning(kube: Kube, namespace: str, job: str | None, scope: Prun
 
 def _prune_row(planned: PlannedVolume) -> list[str]:
     volume = planned.volume
-    submitter = "".join(filter(str.isprintable, volume.submitter))
+    submitter = _printable_submitter(volume)
     action = describe_action(planned.keep_reason)
     return [volume.name, submitter or "unknown", volume.deleted or "unknown", _in_gibibytes(volume.size), action]
 
