@@ -18,7 +18,7 @@ from umbel.images.builder import REFERENCE, Builder, BuilderFailed, CodeFailed, 
 from umbel.images.packages import extras_to_install
 from umbel.images.requirements import EXTRAS
 from umbel.images.settings import BuildSettings, fingerprint_options, remember
-from umbel.job import FederatedJob, load
+from umbel.job import FederatedJob, JobError, load, resolve
 
 # Options of a builder whose text is all that they add to a build. Others may name files, as --build-context does.
 SELF_CONTAINED = re.compile(r"--(platform|arch|network|isolation|ulimit|label|format|target|build-arg=\w+)=.*|--layers")
@@ -50,6 +50,10 @@ def build_image(manifest: Path, settings: BuildSettings) -> str:
     image = settings.push or f"localhost/{job.metadata.name}"
     if not REFERENCE.fullmatch(image):
         raise CliError("--push: is not the name of an image; write it in lower case, like registry.example.org/fl/job")
+    try:
+        resolve(job)
+    except JobError as error:  # the image does not depend on these fields
+        _warn(f"`umbel submit` will reject this manifest: {error}")
     target_arch = architecture.asked_for(settings.options)
     builder = Builder.find(settings.program, settings.options, registry_of(image) if settings.plain_http else "")
     containerfile = _find_or_write_recipe(manifest.parent)
@@ -230,8 +234,9 @@ def _check(builder: Builder, image: str, job: FederatedJob, settings: BuildSetti
     click.echo(check.what_has_run(job, measured))
     if measured.lacks_compiler:
         click.echo(check.ADD_COMPILER)
-    for warning in check.size_warnings(job, measured):
-        _warn(warning)
+    with contextlib.suppress(JobError):  # reported before the build
+        for warning in check.size_warnings(job, measured):
+            _warn(warning)
 
 
 def _pin(manifest: Path, image: str) -> None:

@@ -122,6 +122,16 @@ def test_only_the_image_changes_in_a_manifest(before: str, after: str) -> None:
     assert pinning.with_image(before, "new") == after
 
 
+@pytest.mark.parametrize(("docker", "exit_code"), [("#!/bin/sh\nexit 1", 2), (DOCKER, 0)], ids=["no builder", "built"])
+def test_an_inconsistent_manifest_is_reported_before_the_build(
+    job: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str], docker: str, exit_code: int
+) -> None:
+    install_docker(tmp_path, docker)
+    job.write_text(job.read_text() + "  privacy: {minCohort: 50}\n")
+    assert run(["build", str(job), "--base=base"]) == exit_code
+    assert "spec.privacy.minCohort: 50 is more than" in capsys.readouterr().err
+
+
 def test_an_alias_is_not_edited() -> None:
     with pytest.raises(CliError, match="set it yourself to new"):
         pinning.with_image("a: &i old\nspec: {app: {image: *i}}", "new")
