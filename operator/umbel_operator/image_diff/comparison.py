@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from umbel_operator.image_diff import packages
@@ -69,7 +69,7 @@ def compare(
 
     Args:
         within: Absolute paths of the files and folders to compare. If given, all changes there are listed.
-        list_all: Whether to list the files of added, removed and upgraded packages too.
+        list_all: Whether to list the files of added, removed and upgraded packages too, without their texts.
 
     Raises:
         CliError: An image cannot be read or reviewed.
@@ -79,9 +79,12 @@ def compare(
     changes = [change for change in every_change if _is_within(change.path, within)]
     before = _installation(old, old_files, reader)
     after = _installation(new, new_files, reader)
-    assigned = PackageFiles() if list_all or within else assign_to_packages(changes, before, after, reader.metadata)
+    assigned = PackageFiles() if within else assign_to_packages(changes, before, after, reader.metadata)
     listed = [change for change in changes if change.path not in assigned.summarized]
     edits = [change for change in listed if _has_new_text(change) and change.path not in assigned.commands]
+    if list_all:
+        listed = changes
+        assigned = replace(assigned, summarized={})
     shown = _as_many_as_fit(edits)
     return Differences(
         settings=_value_changes(old.image.settings, new.image.settings),

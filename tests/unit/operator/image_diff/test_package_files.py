@@ -53,7 +53,13 @@ def test_an_added_package_is_one_line_after_the_jobs_files() -> None:
     ]
 
 
-@pytest.mark.parametrize("options", [{"list_all": True}, {"within": ["/app", SITE]}])
+def test_all_lists_package_files_without_their_text() -> None:
+    lines = diff([], [file("app/requirements.txt", "learn\n")], layer(*package("learn-1", MANY)), list_all=True)
+    assert {f"{SITE}/{path}" for path in MANY} <= listed_paths(lines)
+    assert [line for line in lines if line.startswith("+")] == ["+++ b/app/requirements.txt", "+learn"]
+
+
+@pytest.mark.parametrize("options", [{"list_all": True, "within": ["/app", SITE]}, {"within": ["/app", SITE]}])
 def test_every_file_can_be_listed_without_cutting_the_jobs_files(options: dict) -> None:
     lines = diff([], [file("app/requirements.txt", "learn\n")], layer(*package("learn-1", MANY)), **options)
     assert {f"{SITE}/{path}" for path in MANY} <= listed_paths(lines)
