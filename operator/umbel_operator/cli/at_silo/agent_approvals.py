@@ -74,6 +74,17 @@ def pending(everything: bool, new: bool, **where: Any) -> None:
         _describe(listed, known, state)
 
 
+def describe_request(request: ApprovalRequest, state: AgentState) -> None:
+    """Prints one request as `pending` does, and notes it as shown. Raises CliError."""
+    known = stored_requests(state)
+    listed = [
+        ListedRequest(request, stored, approval_state(request, stored.answers_for(request, state.site)))
+        for candidate, stored in known
+        if candidate.name == request.name
+    ]
+    _describe(listed, known, state, with_refused=False)
+
+
 class ListedRequest(NamedTuple):
     """A row of `pending`."""
 
@@ -101,7 +112,11 @@ def _announce(listed: Sequence[ListedRequest], state: AgentState) -> None:
 
 
 def _describe(
-    listed: Sequence[ListedRequest], known: Sequence[tuple[ApprovalRequest, StoredApprovals]], state: AgentState
+    listed: Sequence[ListedRequest],
+    known: Sequence[tuple[ApprovalRequest, StoredApprovals]],
+    state: AgentState,
+    *,
+    with_refused: bool = True,
 ) -> None:
     recorded = read_record_if_allowed(state)
     answers = known_answers(recorded, {stored for _, stored in known})
@@ -119,7 +134,7 @@ def _describe(
         ]
         lines = [*_asked_for(request), *of_site, *details(request, [other for other, _ in known], state.site.silo)]
         click.echo("\n  ".join([f"\n{request.name}:", *lines]))
-    if refused := _refused_lines(recorded or ()):
+    if with_refused and (refused := _refused_lines(recorded or ())):
         click.echo("\n  ".join(["\nThe site file refuses these jobs:", *refused]))
     try:
         ShownRequests(state.folder).show(row.request for row in listed)

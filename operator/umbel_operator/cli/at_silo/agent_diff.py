@@ -16,6 +16,7 @@ from umbel_operator.agent.decisions.policy import allows_image
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.storage.membership import FileStore
 from umbel_operator.agent.values.request import ApprovalRequest
+from umbel_operator.cli.at_silo.agent_approvals import describe_request
 from umbel_operator.cli.at_silo.agent_state import AgentState, silo_options
 from umbel_operator.cli.at_silo.earlier_images import (
     approval_of_same_image,
@@ -33,10 +34,6 @@ from umbel_operator.tunnel.password_guard import SharedNotes
 
 ANNOUNCED_BYTES = 50 * 10**6  # a larger download takes long enough to need a word
 COLORS = {"+": "green", "-": "red", "@": "cyan"}
-UNSEEN_CHANGES = (
-    "the request has changed since you last saw it, and this command compares only images; "
-    "read the request with `umbel agent pending` before you approve it"
-)
 
 
 @click.command("diff")
@@ -61,7 +58,9 @@ def diff_command(
     request = known.request
     _refuse_unless_image_runs(request, state.site)
     if known.has_unseen_changes:
-        click.echo(f"umbel: {UNSEEN_CHANGES}", err=True)
+        click.echo("The request has changed since you last saw it. This is what it asks for now:\n")
+        describe_request(request, state)
+        click.echo()
     same = approval_of_same_image(request, known.answers)
     earlier = None if against else earlier_approval(request, known.answers)
     if same:

@@ -39,7 +39,7 @@ def find_job(name: str, state: AgentState, *, shows_whole_request: bool = True) 
     """Finds a job and notes its request as shown, so that `approve` refuses its name if it changes afterwards.
 
     Args:
-        shows_whole_request: If False, the note about another version stays, so that `approve` keeps refusing.
+        shows_whole_request: If False, the note about another version stays, and the caller has to show the changes.
 
     Raises:
         CliError: If no job or more than one job has that name.

@@ -126,15 +126,14 @@ async def test_cron_hears_of_each_new_request_once_and_that_counts_as_no_look(si
 
 
 @pytest.mark.parametrize("first_look", [("pending",), ("diff", "second")])
-async def test_diff_is_no_look_at_a_changed_request(silo: ReviewingSilo, first_look: tuple[str, ...]) -> None:
+async def test_diff_shows_a_request_that_has_changed(silo: ReviewingSilo, first_look: tuple[str, ...]) -> None:
     await silo.ask("second", FIRST)
-    await silo.command(*first_look)
-    await silo.change_image("second", FIRST.replace("@", ":v2@"))
-    await silo.command("diff", "second")
-    for name in ("second", "second-x"):
-        with pytest.raises(CliError, match="was changed after"):
-            await silo.command("approve", name)
+    assert "has changed since" not in await silo.command(*first_look)
+    silo.change("second", activeDeadlineSeconds=2000)
+    await until(lambda: silo.requests()["second-x"].deadline == 2000)
+    with pytest.raises(CliError, match="was changed after"):
+        await silo.command("approve", "second")
 
-    await silo.command("pending")
-    await silo.command("diff", "second")
+    assert "for at most 2000 s" in await silo.command("diff", "second")
+    assert "has changed since" not in await silo.command("diff", "second")
     assert "approved second-x" in await silo.command("approve", "second")
