@@ -100,4 +100,4 @@ def _read_final_status(run: RunDirectory, job: Object | None) -> Status:
 def _describe_leftovers(earlier: list[volumes.ModelVolume], place: HubPlace) -> str:
     count = "1 volume" if len(earlier) == 1 else f"{len(earlier)} volumes"
     command = f"umbel model prune {place.name} -n {place.namespace}"
-    return f"earlier jobs named {place.name} have left {count} on the hub; `{command}` frees the space of yours"
+    return f"earlier jobs named {place.name} have left {count} on the hub; `{command}` frees any that are yours"
