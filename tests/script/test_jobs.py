@@ -203,5 +203,6 @@ def test_all_scripts_end_before_the_job_does(tmp_path: Path, spec: dict, reason:
     assert (run.outcome, run.reason) == ("Complete", reason)
     assert result(run.path / "silos/silo-2")["w"].tolist() == run.model["w"].tolist()
     study.mark("silo-2", "late error")
-    is_in_quorum = spec["rounds"] == 0
-    assert study.simulate(*LINEAR, **spec).outcome == ("Failed" if is_in_quorum else "Complete")
+    run = study.simulate(*LINEAR, **spec)
+    assert run.outcome == "Complete"
+    assert run.warnings
