@@ -41,7 +41,8 @@ def test_a_change_request_becomes_a_plain_denial(tmp_path: Path) -> None:
     asyncio.run(storage.approvals.write_requests(requests_text({request.name: request})))
     umbel("agent", "deny", "digits", "--until-changed", *where)
     asyncio.run(storage.approvals.write_requests(requests_text({request.name: replace(request, uid="second")})))
-    removals = (entries.state_pruned(Owner.of(client()), 0), entries.image_pruned(request.image, 0))
+    removals = [entries.state_pruned(Owner.of(client()), 0), entries.image_pruned(request.image, 0)]
+    removals += [{**entry, "audit": entries.PRUNE_FAILED} for entry in removals]
     asyncio.run(audit_record.append(storage.record, [{**entry, "by": "ada"} for entry in removals]))
     assert umbel("agent", "pending", *where).splitlines()[1].endswith("Waiting")
 
@@ -49,4 +50,5 @@ def test_a_change_request_becomes_a_plain_denial(tmp_path: Path) -> None:
     command = [sys.executable, "-P", "-c", COMMANDS, *where]
     output = subprocess.check_output(command, env={**os.environ, "PYTHONPATH": path}, text=True)
     assert output.splitlines()[1].endswith("Denied")
-    assert "3 entries, intact" in output
+    assert output.count("prune-failed") == 2
+    assert "5 entries, intact" in output
