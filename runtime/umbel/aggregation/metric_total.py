@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from fractions import Fraction
+from typing import Any
 
 from umbel.common.subgroups import Subgroups
 from umbel.privacy.counts import ACCURACY
@@ -126,7 +127,7 @@ class MetricTotal:
             return {"examplesWithValue": self.examples}
         return {"fewerExamples": True}
 
-    def choose_interval(self, name: str, value: float, details: Details) -> list[float]:
+    def choose_interval(self, name: str, value: float, details: Mapping[str, Any]) -> list[float]:
         """Returns the interval to publish with the value, given its `details`; [] if there is none."""
         if details.get("clipped"):
             return []
@@ -154,7 +155,7 @@ def accuracy_interval(name: str, value: float, examples: int) -> list[float]:
     return [round(end, 3) for end in wilson(value * examples, examples)]
 
 
-def without_figures(details: Details) -> Details:
+def without_figures(details: Mapping[str, Any]) -> Details:
     """Returns the further statistics and the caveats among a metric's details, without its interval and counts."""
     keys = ("statistics", "labels", "omittedLabels", "clipped", "moreValues", "examplesWithValue", "fewerExamples")
     return {key: details[key] for key in keys if key in details}

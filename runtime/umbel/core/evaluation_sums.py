@@ -156,14 +156,15 @@ class EvaluationSums:
         releaser = Releaser(sums.ranges, Floors(min_cohort, min_examples), at_test_silos=True)
         released = releaser.release("evaluate", 0, sums)
         rare = _find_rare_class_metrics(sums, min_examples) & released.values.keys()
+        coverage = {
+            name: sums.sums[name].describe_coverage(sums.examples, silos=sums.members, min_count=min_examples)
+            for name in released.pooled.keys() - rare
+        }
         return replace(
             released,
             values={name: value for name, value in released.values.items() if name not in rare},
             pooled={
-                name: details
-                | sums.sums[name].describe_coverage(sums.examples, silos=sums.members, min_count=min_examples)
-                for name, details in released.pooled.items()
-                if name not in rare
+                name: {**details, **coverage[name]} for name, details in released.pooled.items() if name not in rare
             },
             reasons={**released.reasons, **dict.fromkeys(rare, BELOW_MIN_EXAMPLES)},
         )
