@@ -30,10 +30,10 @@ def report(
     dropped = {image.platform for image in old.platforms} - {image.platform for image in new.platforms}
     if dropped:
         summary.append(f"Platforms that the job's image does not have: {', '.join(sorted(dropped))}")
-    for image in new.platforms:
+    pairs = [(earlier, image) for image in new.platforms for earlier in _counterparts(image, old)]
+    for earlier, image in pairs:
         heading = [f"Platform {image.platform}"] if len(old.platforms) > 1 or len(new.platforms) > 1 else []
         summary += heading
-        earlier = _counterpart(image, old)
         if heading and earlier.platform != image.platform:
             summary.append(f"The other image does not have this platform. It was compared with {earlier.platform}.")
         differences = compare(Side(old.source, earlier), Side(new.source, image), reader, within, list_all=list_all)
@@ -56,16 +56,23 @@ def _escape(letter: str) -> str:
     return f"\\x{ord(letter) & 0xFF:02x}" if is_raw_byte else letter.encode("unicode_escape").decode()
 
 
-def _counterpart(image: PlatformImage, old: Image) -> PlatformImage:
+def _counterparts(image: PlatformImage, old: Image) -> list[PlatformImage]:
     """Returns the old image's same platform, or else another variant of it, or else its first platform.
 
     No platform may be skipped: an engine can prefer a new one, such as linux/amd64/v2, to the one it has run so far.
+    If the old image has several contents for that platform, all are returned, because engines choose differently.
     """
 
     def similarity(earlier: PlatformImage) -> tuple[bool, bool]:
         return earlier.platform == image.platform, earlier.platform.split("/")[:2] == image.platform.split("/")[:2]
 
-    return max(old.platforms, key=similarity)
+    closest = max(old.platforms, key=similarity).platform
+    by_content = {
+        (tuple(earlier.settings.items()), tuple(layer.diff_id for layer in earlier.layers)): earlier
+        for earlier in old.platforms
+        if earlier.platform == closest
+    }
+    return list(by_content.values())
 
 
 def _lines(differences: Differences) -> Iterator[str]:

@@ -255,6 +255,13 @@ def test_another_spelling_of_a_platform_is_compared_under_its_usual_name(
     assert lines[-8:-6] == [f"Platform {usual_name}", "Differences: 0 in the settings, and 1 in the files."]
 
 
+def test_every_content_that_the_old_image_has_for_a_platform_is_compared(images: Images) -> None:
+    usual = images.image(CODE)
+    edited = images.image(EDITED)
+    old = images.index(edited | {"platform": {"os": "linux", "architecture": "x86_64"}}, usual, usual)
+    assert images.diff(old, edited).count("+rate = 0.2") == 1
+
+
 def test_a_new_variant_of_a_platform_is_compared(images: Images) -> None:
     usual = images.image(CODE)
     variant = images.image(EDITED) | {"platform": {"os": "linux", "architecture": "amd64", "variant": "v2"}}
