@@ -66,7 +66,7 @@ def build_command(path: Path, **options: Any) -> int:
     settings need, and the pretrained weights that `initial` downloads.
     Before the push, `initial` runs in it as in a pod: offline, read-only and not as root.
     Tables, data/ and credentials from the folder stop the push, unless the ignore file has a line !NAME for them.
-    Manifests, models, records and reports of jobs are left out, unless it has such a line.
+    Other manifests, and models, records and reports of jobs, are left out unless it has such a line.
     """
     manifest = manifest_path(path)
     warn_of_changes(manifest)
