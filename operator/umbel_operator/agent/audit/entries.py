@@ -173,16 +173,18 @@ def image_pruned(image: str, pulled_at: float) -> Entry:
 
 
 def needs_pruned_state(entries: Iterable[Entry], client: FederatedClient) -> bool:
-    """Whether this job, or the job that it continues, was pruned and has or had terms.
+    """Whether this job, or the job that it continues, was pruned and may have had terms.
 
-    The state of a job without terms holds no privacy limit that a hub could reset, so such a job may start anew.
+    The state of a job without terms holds no privacy limit that a hub could reset, so such a job may start anew. The
+    record has to show that it had none, because a job may be older than the record, or its entries may be damaged.
     """
     uids = {job.uid for job in (client.job, client.continues) if job is not None}
     relevant = [entry for entry in entries if entry.get("uid") in uids]
-    with_terms = {entry["uid"] for entry in relevant if entry["audit"] == ALLOWED and "terms_digest" in entry}
+    allowed = [entry for entry in relevant if entry["audit"] == ALLOWED]
+    without_terms = {entry["uid"] for entry in allowed} - {entry["uid"] for entry in allowed if "terms_digest" in entry}
     if client.terms:
-        with_terms.add(client.job.uid)
-    return any(entry["audit"] == PRUNED and entry["uid"] in with_terms for entry in relevant)
+        without_terms.discard(client.job.uid)
+    return any(entry["audit"] == PRUNED and entry["uid"] not in without_terms for entry in relevant)
 
 
 def of_ledgers(grants: Grants) -> Iterator[Entry]:

@@ -121,6 +121,14 @@ async def test_a_pruned_job_without_terms_can_return_and_be_continued(silo: Aski
         assert await silo.decided("a", "more") == ["PolicyAllows", "ApprovalPending"]
 
 
+async def test_a_pruned_job_whose_terms_are_not_recorded_cannot_be_continued(silo: AskingSilo) -> None:
+    leave_state(silo, "old")
+    await silo.command("prune", "--yes")
+    async with silo.running():
+        silo.submit("more", MASKED, continues={"name": "old", "uid": "uid-old"})
+        assert await silo.decided("more") == ["StateLost"]
+
+
 async def test_a_job_that_has_returned_is_pruned_and_recorded_again(silo: AskingSilo) -> None:
     model = leave_state(silo, "old")
     folder = model.parents[1]
