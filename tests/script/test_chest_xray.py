@@ -97,7 +97,7 @@ def test_the_study_matches_an_independent_one(tmp_path: Path, privacy: dict[str,
 
     assert run.outcome == "Complete"
     assert not (study.data["silo-2"] / "dies").exists()
-    *epochs, closing = (row for row in run.history if row["outcome"] == "Committed")
+    *epochs, closing = (row for row in run.history if row["committed"])
     assert [epoch["auc"] for epoch in epochs] == pytest.approx(aucs, abs=BINNING)
     for name, tensor in best.state_dict().items():
         np.testing.assert_allclose(run.model[f"layers.{name}"], tensor, atol=1e-4)
