@@ -63,7 +63,7 @@ def test_in_pods(journey: Journey, hub: HubWithPods, tmp_path: Path) -> None:
 
 @pytest.mark.usefixtures("four_silos")
 def test_an_evaluation_is_submitted_to_a_silo_that_requires_masks(hub: HubWithPods, tmp_path: Path) -> None:
-    policy = {**POLICY, "privacy": {"secureAggregation": "Everyone"}}
+    policy = {**POLICY, "privacy": {"secureAggregation": "Everyone", "peers": "Hub"}}
     hub.install_silo("strict", {"policy": policy, "datasets": {"strict": {"volumeClaim": "strict"}}})
     hub.await_silos()
     silos = (*SILOS[:-1], "strict")
