@@ -175,6 +175,11 @@ AT_APPLY: list[dict[str, Any]] = [
     {**COMPARED, "silos": [*silo_entries("abcd", "d"), *TEST_SILOS]},
     {"results__compareWith": ["Initial"]},
     {"results__subgroups": {"sex": ["female", "male"]}},
+    {
+        "silos": TEST_SILOS[:2],
+        "rounds__total": 0,
+        "results": {"bySilo": True, "subgroups": {"sex": ["female", "male"]}},
+    },
     *(
         {"silos": TEST_SILOS, "rounds__total": 0, "results__subgroups": subgroups}
         for subgroups in (

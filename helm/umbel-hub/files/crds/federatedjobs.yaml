@@ -301,6 +301,13 @@ spec:
               message: 'is only for an evaluation job; give every silo role: Evaluate, or leave it out'
               fieldPath: .results.subgroups
             - rule: >-
+                !has(self.results.subgroups) || size(self.silos) < 2 || self.privacy.minCohort <= size(self.silos)
+                || !self.silos.all(s, has(s.role) && s.role == 'Evaluate')
+              messageExpression: >-
+                'needs a pooled result, but the job has %d silos, fewer than spec.privacy.minCohort; add
+                silos, lower minCohort, or run a job with results.bySilo for each silo'.format([size(self.silos)])
+              fieldPath: .results.subgroups
+            - rule: >-
                 !(self.strategy.name in ['Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync'] &&
                 (!self.privacy.allowIndividualRelease)) || oldSelf.hasValue() && oldSelf.value().strategy.name
                 in ['Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync'] && (!oldSelf.value().privacy.allowIndividualRelease)
