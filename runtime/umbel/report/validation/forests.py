@@ -113,10 +113,12 @@ def _draw(
             elements.append(box(middle - 4, y - 4, width=8, height=8, css=color(0), tip=row.subgroup))
     points = ((row.subgroup, row.examples, row.value, row.low, row.high) for row in rows)
     shown = "Values with 95% intervals." if has_intervals else "Values without intervals."
+    if overall:
+        shown += " The diamond is the overall value."
     return Figure(
         name=f"forest-{by}-{metric}",
         title=f"{metric} by {by}",
-        caption=" ".join([shown + " The diamond is the overall value." * bool(overall), *notes]),
+        caption=" ".join([shown, *notes]),
         width=WIDTH,
         height=bottom + 44,
         elements=elements,
