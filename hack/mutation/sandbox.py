@@ -23,6 +23,7 @@ WORK = ROOT / "build/mutants"
 COPY = WORK / "checkout"
 STATE = WORK / "state"  # coverage data and bytecode
 STATE_INSIDE = Path("/run/state")
+SCRATCH_INSIDE = Path("/tmp")
 BUBBLEWRAP = (
     *("bwrap", "--unshare-all", "--unshare-user", "--uid", "65534", "--gid", "65534", "--cap-drop", "ALL"),
     *("--die-with-parent", "--new-session", "--ro-bind", "/", "/", "--dev", "/dev", "--proc", "/proc"),
@@ -67,7 +68,7 @@ def run_tests(tests: Sequence[str], replaced: Mapping[str, str]) -> Run:
     Args:
         replaced: The mutated source code by path.
     """
-    options = ["--ro-bind", str(STATE), str(STATE_INSIDE), "--setenv", "MUTATION_TESTS", "/tmp/tests.json"]
+    options = ["--ro-bind", str(STATE), str(STATE_INSIDE), "--setenv", "MUTATION_TESTS", f"{SCRATCH_INSIDE}/tests.json"]
     with tempfile.TemporaryDirectory(dir=WORK) as scratch:
         Path(scratch, "tests.json").write_text(json.dumps(tests))
         for number, (path, source) in enumerate(replaced.items()):
@@ -82,18 +83,18 @@ def run_tests(tests: Sequence[str], replaced: Mapping[str, str]) -> Run:
 
 def _run_pytest(scratch: Path, options: Sequence[str], arguments: Sequence[str], *, seconds: int) -> Run:
     """Runs pytest with ``scratch`` as its /tmp. It is killed after ``seconds``, unless that is 0."""
-    mounts = ["--bind", str(scratch), "/tmp", "--bind", str(COPY), str(ROOT)]
+    mounts = ["--bind", str(scratch), str(SCRATCH_INSIDE), "--bind", str(COPY), str(ROOT)]
     for name in (".venv", ".git"):
         mounts += ["--ro-bind-try", str(ROOT / name), str(ROOT / name)]
     mounts += ["--remount-ro", str(ROOT), "--chdir", str(ROOT)]
     (scratch / "home").mkdir()
     (scratch / "reports.jsonl").touch()
     environment = {name: value for name, value in os.environ.items() if not name.startswith(("XDG_", "MAKE"))} | {
-        "HOME": "/tmp/home",
-        "TMPDIR": "/tmp",
-        "HYPOTHESIS_STORAGE_DIRECTORY": "/tmp/hypothesis",
+        "HOME": f"{SCRATCH_INSIDE}/home",
+        "TMPDIR": str(SCRATCH_INSIDE),
+        "HYPOTHESIS_STORAGE_DIRECTORY": f"{SCRATCH_INSIDE}/hypothesis",
         "PYTHONPYCACHEPREFIX": f"{STATE_INSIDE}/bytecode",
-        "MUTATION_REPORTS": "/tmp/reports.jsonl",
+        "MUTATION_REPORTS": f"{SCRATCH_INSIDE}/reports.jsonl",
     }
     pytest = [sys.executable, "-m", "pytest", "-p", "hack.mutation.plugin", "-p", "no:cacheprovider", "-q", "--tb=line"]
     pytest += [f"--timeout={TEST_SECONDS}", *arguments]
