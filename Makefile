@@ -63,6 +63,8 @@ LIGHT := not frameworks and not $(SYSTEM) and (essential or not process)
 WITH_TORCH := frameworks and not essential and not $(SYSTEM)
 SLOW := tests/fuzz tests/neighbors tests/reference tests/wire tests/docs/test_study.py tests/examples/test_multicenter.py \
         $(addprefix tests/unit/,analytics evaluation faults frameworks secure_aggregation operator/promises simulation tables)
+EXPERIMENTS := tests/reference/test_quality.py tests/unit/faults/test_weeks.py \
+               tests/unit/simulation/test_outcomes.py tests/unit/simulation/test_science.py
 SMOKE := tests/examples tests/script tests/test_suites.py
 ADAPTERS := tests/unit/frameworks tests/flower
 INSTALL := tests/charts tests/cluster/test_entrance.py
@@ -72,7 +74,8 @@ except = tests $(addprefix --ignore=,$(1))
 
 # The suites. tests/test_suites.py checks that every test is in exactly one.
 SUITE_quick      := $(call except,$(SLOW)) -m "$(LIGHT)"
-SUITE_slow       := $(SLOW) -m "$(LIGHT)"
+SUITE_slow       := $(SLOW) $(addprefix --ignore=,$(EXPERIMENTS)) -m "$(LIGHT)"
+SUITE_long       := $(EXPERIMENTS) -m "$(LIGHT)"
 SUITE_smoke      := $(SMOKE) -m "frameworks and essential"
 SUITE_released   := tests/released -m "not ($(LIGHT)) and not $(SYSTEM)"
 SUITE_jobs       := $(call except,tests/released tests/journeys) -m "process and not essential and not frameworks and not $(SYSTEM)"
@@ -91,7 +94,7 @@ SUITE_pods       := tests/journeys -m "cluster and not frameworks"
 SUITE_torch_pods := tests/journeys -m "cluster and frameworks"
 
 # These tests cover Umbel's own decision logic, so they are not repeated with other versions. New files elsewhere are.
-ANY_DEPENDENCIES := tests/neighbors tests/journeys tests/docs/test_pages.py \
+ANY_DEPENDENCIES := $(EXPERIMENTS) tests/neighbors tests/journeys tests/docs/test_pages.py \
     $(addprefix tests/unit/,rounds faults operator/promises operator/hub/test_properties.py) \
     $(patsubst %,tests/reference/test_%.py,combinations dp_sgd_settings gains initial_evaluation participations promises) \
     $(patsubst %,tests/unit/secure_aggregation/test_%.py,dropouts repeated_sums)
@@ -104,7 +107,7 @@ FRAMEWORK_SUITES := test-jobs test-torch test-gpu test-adapters
 SYSTEM_SUITES := test-api test-monitoring test-slurm test-journeys test-pods test-torch-pods \
                 test-cluster test-install test-demo
 VERSION_SUITES := test-versions test-oldest
-.PHONY: $(IN_CI) $(FRAMEWORK_SUITES) $(SYSTEM_SUITES) $(VERSION_SUITES)
+.PHONY: $(IN_CI) test-long $(FRAMEWORK_SUITES) $(SYSTEM_SUITES) $(VERSION_SUITES)
 
 PYTEST = $(PY) -m pytest --durations=10 $(TESTS)
 PARALLEL := -n auto --maxprocesses 6 --dist worksteal
@@ -115,7 +118,7 @@ test: lint-quick  ## ruff, import rules, fast tests and a few end-to-end jobs; n
 	$(PYTEST) $(PARALLEL) $(SUITE_quick)
 
 test-all:  ## the linters and every suite below; takes hours, and needs root
-	@hack/make-each lint $(IN_CI) $(FRAMEWORK_SUITES) $(SYSTEM_SUITES) $(VERSION_SUITES)
+	@hack/make-each lint $(IN_CI) test-long $(FRAMEWORK_SUITES) $(SYSTEM_SUITES) $(VERSION_SUITES)
 
 ##@ Test suites
 
@@ -130,6 +133,9 @@ test-released: .venv/.frameworks  ## compatibility with the stored state, public
 
 test-agent: cluster-programs .venv/.test  ## one end-to-end job through a hub and agents with the process backend
 	$(SUDO) $(PYTEST) $(SUITE_agent)
+
+test-long: .venv/.test  ## experiments on model quality, and simulated jobs of weeks
+	$(PYTEST) $(PARALLEL) $(SUITE_long)
 
 test-jobs: .venv/.frameworks  ## multi-process jobs, the transports, and the commands in the manual
 	$(PYTEST) $(MORE_WORKERS) $(SUITE_jobs)
@@ -179,7 +185,7 @@ test-oldest: system-programs .venv/.frameworks  ## version-dependent API tests o
 
 ##@ Other test selections, and linters
 
-test-frameworks:  ## the suites from test-smoke to test-adapters, except test-agent; needs 7 GB, but no root
+test-frameworks:  ## test-smoke, test-released, and test-jobs to test-adapters; needs 7 GB, but no root
 	@hack/make-each test-smoke test-released $(FRAMEWORK_SUITES)
 
 # Release 0.4.0 let PASSES choose among these.

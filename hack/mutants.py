@@ -42,7 +42,7 @@ TESTS = [
     "tests/unit/rounds/test_initial_evaluation.py",
     "tests/unit/analytics/test_suppression.py",
 ]
-FAST = "not (frameworks or api or cluster or slurm or system) and (essential or not process)"  # test and test-slow
+FAST = "not (frameworks or api or cluster or slurm or system) and (essential or not process)"  # the basic suites
 PARALLEL = ("-n", "auto", "--maxprocesses", "6")  # no --dist: with that and TESTS=-n0, pytest-cov records no test names
 
 KILLED, TIMED_OUT, SURVIVED, NOT_REACHED = "killed", "timed out", "survived", "not reached"

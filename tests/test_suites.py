@@ -87,7 +87,9 @@ def test_every_suite_is_in_the_table_and_in_the_workflow() -> None:
     targets = sorted(targets_of_test_all())
     assert sorted(re.findall(r"^\| `make ([\w-]+)` \|", (ROOT / "CONTRIBUTING.md").read_text(), re.M)) == targets
     jobs = yaml.safe_load((ROOT / ".github/workflows/tests.yaml").read_text())["jobs"]
-    in_workflow = {target for job in jobs.values() for target in job["strategy"]["matrix"].get("target", ())}
+    matrices = [job["strategy"]["matrix"] for job in jobs.values()]
+    in_workflow = {target for matrix in matrices for target in matrix["target"]}
+    in_workflow |= {extra["target"] for matrix in matrices for extra in matrix.get("include", ())}
     ((_, *versions),) = commands_of("test-versions")
     assert in_workflow == {*targets, *versions} - {"test-versions"}
 

@@ -30,6 +30,7 @@ jobs:
         os: [ubuntu-24.04]
         python: ["3.11", "3.12", "3.13", "3.14"]
         include:
+          - {target: test-long, os: ubuntu-24.04, python: "3.11"}
           - {target: test, os: macos-15, python: "3.13"}
           - {target: test-slow, os: macos-15, python: "3.13"}
     steps:
