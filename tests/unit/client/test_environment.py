@@ -91,8 +91,11 @@ def test_a_checkpoint_that_stays_shared_is_named(source: Path, tmp_path: Path) -
     assert "huge.pt is too large to be copied" in notice.text
 
 
-def test_a_client_that_is_started_by_hand_stays_in_its_directory(tmp_path: Path) -> None:
-    assert run(tmp_path, "print(os.getcwd())") == str(Path.cwd())
+def test_a_client_that_is_started_by_hand_stays_in_its_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert run(tmp_path / "state", "print(os.getcwd())") == str(Path.cwd())
 
 
 def test_secret_variables(tmp_path: Path) -> None:

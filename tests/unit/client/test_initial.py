@@ -140,15 +140,16 @@ def test_a_thread_that_never_ends_does_not_keep_the_process(folder):
         (
             "reads:app",
             "umbel: spec.app.client: importing reads raised FileNotFoundError: [Errno 2] No such file or directory: "
-            f"'table.csv' in {os.getcwd()}; begin with Path(__file__).parent",
+            "'table.csv' in {cwd}; begin with Path(__file__).parent",
         ),
         ("nowhere:app", "umbel: spec.app.client: nowhere:app: no module 'nowhere'"),
     ],
 )
-def test_the_last_line_says_what_is_wrong(folder, reference, last_line):
+def test_the_last_line_says_what_is_wrong(folder, reference, last_line, tmp_path_factory, monkeypatch):
+    monkeypatch.chdir(tmp_path_factory.mktemp("cwd"))
     done = make(folder, reference)
     assert done.returncode == 1
-    assert done.stderr.strip().splitlines()[-1].startswith(last_line)
+    assert done.stderr.strip().splitlines()[-1].startswith(last_line.format(cwd=os.getcwd()))
     assert not (folder / "out.safetensors").exists()
 
 
