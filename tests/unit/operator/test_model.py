@@ -429,6 +429,7 @@ def test_a_model_is_not_removed_before_a_continuing_job_has_a_round(api: Api, mo
     """A reading pod that was left behind would hold the volume for ever."""
     monkeypatch.setattr(model, "with_hub", lambda _, __, work: asyncio.run(work(api)))
     left = volume_reader._pod(volume_reader.VolumeClaim("digits-model", "default", "image"), "umbel-model-1")
+    left["spec"]["containers"].append({"name": "injected-proxy"})
     api.put("Pod", "umbel-model-1", "default", labels=left["metadata"]["labels"], spec=left["spec"])
     api.put("Pod", "theirs", "default", spec=left["spec"])
     for number, volumes_left in ((0, ["digits-model"]), (8, [])):

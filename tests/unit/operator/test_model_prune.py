@@ -287,3 +287,10 @@ def test_get_says_when_the_name_has_passed_to_a_colleague(hub: Hub, monkeypatch:
     else:
         assert "now a job of grace" in done.stderr
         assert "09 (created 2027-01-09" in done.stderr
+
+
+def test_remove_does_not_ask_about_the_only_volume(hub: Hub, monkeypatch: pytest.MonkeyPatch) -> None:
+    hub.gone(CLAIM, "study-model-01")
+    monkeypatch.setattr(model, "has_terminal", lambda: True)
+    done = CliRunner().invoke(model.rm, ["study", "-n", "default"], input="")
+    assert (done.output, hub.days()) == ("study-model-09: removed\n", [])

@@ -230,3 +230,19 @@ def test_only_unused_images_of_this_engine_are_removable(tmp_path: Path, monkeyp
     hub = HubUsage(label="", jobs=set(), continued={}, images={"live": "digits"})
     found = find_images(StateDirectory(tmp_path), site, [hub])
     assert [item.name for item in found if not item.keep_reason] == ["image old"]
+
+
+async def test_an_image_is_removed_only_when_no_trial_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(engine, "ask_abilities", Mock())
+    monkeypatch.setattr(engine, "inspect_image", Mock(return_value=engine.StoredImage(1, has_containers=False)))
+    monkeypatch.setattr(engine, "remove_image", remove_image := Mock())
+    monkeypatch.setattr(StateDirectory, "running_trials", Mock(side_effect=[["trial"], []]))
+    PulledImage(program="podman", image="old", time=0).record(tmp_path)
+    state = StateDirectory(tmp_path)
+    site = site_file(datasets={}, process={"container": {"program": "podman"}})
+    (during_trial,) = find_images(state, site, hubs=[])
+    (afterwards,) = find_images(state, site, hubs=[])
+    assert (during_trial.keep_reason, afterwards.keep_reason) == ("a trial is running", "")
+    await afterwards.remove()
+    remove_image.assert_called_once_with("podman", "old")
+    assert list(find_images(state, site, hubs=[])) == [], "the agent no longer counts the image as its own"

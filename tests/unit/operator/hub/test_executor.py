@@ -1,0 +1,55 @@
+"""What the plan executor deletes on its own. The API server is in memory; tests/api has a real one."""
+
+from __future__ import annotations
+
+from typing import Any
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+from unit.operator.api_fake import Api
+
+from umbel_operator import names
+from umbel_operator.hub.control.executor import PlanExecutor, WriteRecord
+from umbel_operator.hub.planning.plan import Apply, JobPlan
+from umbel_operator.kube import ApiError
+
+METADATA = {"name": "study", "namespace": "default", "uid": "current"}
+
+
+def make_labels(job: str, uid: str) -> dict[str, str]:
+    return {names.MANAGED_BY: "umbel", names.JOB: job, names.JOB_NAMESPACE: "default", names.JOB_UID: uid}
+
+
+@pytest.mark.parametrize(
+    ("model", "owner", "is_deleted"),
+    [
+        ({}, "current", False),
+        ({"retain": True}, "current", False),
+        ({"retain": False}, "current", True),
+        ({"retain": False}, "earlier", False),
+    ],
+)
+async def test_a_deleted_job_takes_only_its_own_unretained_volume(
+    model: dict[str, Any], owner: str, is_deleted: bool
+) -> None:
+    api = Api()
+    volume = names.model_volume("study", "current")
+    api.put("PersistentVolumeClaim", volume, "default", labels=make_labels("study", owner))
+    await PlanExecutor(api, admin=None).remove({"metadata": METADATA, "spec": {"model": model}}, clients=[])
+    assert api.names("PersistentVolumeClaim") == ([] if is_deleted else [volume])
+
+
+@pytest.mark.parametrize(
+    ("job", "uid", "is_deleted"), [("study", "earlier", True), ("study", "current", False), ("other", "other", False)]
+)
+async def test_a_conflicting_client_is_deleted_only_if_an_earlier_job_left_it(
+    job: str, uid: str, is_deleted: bool
+) -> None:
+    api = Api()
+    api.apply = AsyncMock(side_effect=ApiError(409, "Conflict", "the name is in use"))
+    api.put("FederatedClient", "study-x", "silo", labels=make_labels(job, uid), spec={"job": {"uid": uid}})
+    plan = JobPlan((Apply({"kind": "FederatedClient", "metadata": {"name": "study-x", "namespace": "silo"}}),))
+    writes = WriteRecord(applied={})
+    for _ in range(2):  # the first attempt finds the conflict
+        await PlanExecutor(api, admin=None).execute({"metadata": METADATA}, plan, writes, address=None, wrote=Mock())
+    assert api.names("FederatedClient") == ([] if is_deleted else ["study-x"])
