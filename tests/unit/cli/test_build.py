@@ -468,6 +468,7 @@ def test_manifests_of_any_name_stay_out_of_the_image(job: Path, tmp_path: Path) 
     evaluation = job.with_name("test.yaml")
     shutil.copy(job, evaluation)
     job.with_name("settings.yaml").write_text("about: FederatedJob\n")
+    job.with_name("notes.txt").write_text("kind: FederatedJob\n")
     assert run(["build", str(evaluation), f"--push={PUSH}"]) == 0
     assert listed_results(job) == ["test.yaml"]
     assert run(["build", str(job), f"--push={PUSH}"]) == 0

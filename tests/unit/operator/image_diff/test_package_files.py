@@ -9,6 +9,8 @@ import posixpath
 import pytest
 from hand_made_images import Images, Member, file, layer, link, listed_paths
 
+from umbel_operator.image_diff.layer import LARGEST_KEPT_BYTES
+
 SITE = "/opt/umbel/lib/python3.13/site-packages"
 
 
@@ -130,6 +132,11 @@ def test_a_file_that_differs_from_the_record_is_listed(later: Member) -> None:
 
 def test_nothing_is_summarized_if_a_startup_file_cannot_be_read() -> None:
     lines = diff([], package("a-1", {"a.py": ""}), layer(link(f"{SITE}/other.pth", "/tmp/text")))
+    assert f"{SITE}/a.py" in listed_paths(lines)
+
+
+def test_nothing_is_summarized_if_a_startup_file_is_too_large() -> None:
+    lines = diff([], package("a-1", {"a.py": ""}), layer(file(f"{SITE}/other.pth", "#" * (LARGEST_KEPT_BYTES + 1))))
     assert f"{SITE}/a.py" in listed_paths(lines)
 
 

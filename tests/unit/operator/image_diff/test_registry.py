@@ -171,6 +171,13 @@ async def test_an_unreachable_blob_store_is_named_without_its_signature() -> Non
     assert "signature" not in str(raised.value)
 
 
+@pytest.mark.parametrize("location", ["ftp://127.0.0.1:{port}/blob", "file:///blob"])
+async def test_only_redirects_to_http_are_followed(location: str) -> None:
+    async with serving(registry(blob_url=location.format(port=free_port()), public=True)) as host:
+        with pytest.raises(CliError, match=f"^{host}: refers to an invalid URL"):
+            await download(host)
+
+
 async def test_an_interrupted_download_is_named() -> None:
     async def interrupted(request: web.Request) -> web.StreamResponse:
         response = web.StreamResponse(headers={"Content-Length": str(len(BLOB))})
