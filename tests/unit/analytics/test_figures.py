@@ -7,7 +7,8 @@ from xml.etree import ElementTree
 
 import numpy as np
 import pandas as pd
-from analyses import COHORT, cohort, rounded
+import pytest
+from analyses import COHORT, analyse, cohort, rounded
 
 from umbel.analytics.report.document import exhibits
 from umbel.analytics.report.drawing import ReportFigure
@@ -81,3 +82,15 @@ def test_forest_plots_show_references_and_explain_what_is_hidden(tmp_path):
     assert "* Suppressed" in " ".join(pooled.context)
     assert ["silo-1", "*"] in [list(line) for line in lines_of(by_silo[0])]
     assert "* Suppressed" in by_silo[0].note
+
+
+def test_each_square_of_a_forest_plot_is_centered_on_its_interval(tmp_path):
+    result = analyse(tmp_path, cohort(), COHORT, {"glm": {"formula": "treated ~ age"}}, by_silo=True)
+    pooled, by_silo = figures(result)
+    for figure in (pooled, by_silo):
+        intervals = [line for line in nodes(figure, "line") if line.get("class").startswith("line ")]
+        assert intervals
+        for square, interval in zip(nodes(figure, "rect"), intervals, strict=True):
+            for axis, size in (("x", "width"), ("y", "height")):
+                middle = (float(interval.get(f"{axis}1")) + float(interval.get(f"{axis}2"))) / 2
+                assert float(square.get(axis)) + float(square.get(size)) / 2 == pytest.approx(middle, abs=0.3)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from functools import partial
 
 import numpy as np
@@ -80,3 +81,25 @@ def test_scores_in_place_of_predictions_name_the_argument():
 def test_differential_privacy_rejects_the_new_kinds(value):
     with pytest.raises(Unsuitable, match="differentialPrivacy"):
         MetricRules(has_noise=True).apply(900, {"m": value})
+
+
+@pytest.mark.parametrize("measure", [metrics.auc, metrics.f1])
+def test_the_error_for_too_many_labels_states_the_true_limit(measure):
+    def measure_columns(count: int) -> float:
+        labels = np.repeat([[0], [1]], count, axis=1)
+        return measure(labels, labels, multilabel=True)
+
+    with pytest.raises(ValueError, match="there are 20000 labels") as error:
+        measure_columns(20_000)
+    limit = int(re.search(r"from 1 to (\d+) columns", str(error.value))[1])
+    assert measure_columns(limit) == 1
+    with pytest.raises(ValueError, match=f"there are {limit + 1} labels"):
+        measure_columns(limit + 1)
+
+
+@pytest.mark.parametrize(
+    ("labels", "scores"), [(LABELS[:, 0], LOGITS[:, 0]), (LABELS[None], LOGITS[None]), (LABELS, LOGITS[:, :4])]
+)
+def test_both_arrays_need_one_column_per_label(labels, scores):
+    with pytest.raises(ValueError, match="a row for each example and a column for each label"):
+        macro_auc(labels, scores)

@@ -17,7 +17,7 @@ from umbel.analytics.report.training_export import export_training
 from umbel.common.failure import CODE
 from umbel.common.silo_rows import SiloRow
 from umbel.errors import CliError
-from umbel.report.by_silo import rows_of
+from umbel.report.by_silo import by_silo_lines, rows_of
 from umbel.report.metric_notes import list_caveats
 from umbel.report.page import Report, render
 from umbel.report.records import headline
@@ -225,3 +225,26 @@ def test_the_table_by_silo_shows_only_the_accurate_digits_of_a_t_interval():
     low, high = stats.ttest_1samp(100 * RISK, 0).confidence_interval()
     shown = re.fullmatch(r".* \[(\d+\.\d) to (\d+\.\d)\]", rows_of(record)[1][-1])
     assert list(map(float, shown.groups())) == pytest.approx([low, high], abs=0.1)
+
+
+def test_a_forest_plot_can_be_read_against_its_axis():
+    samples = {"g=a": 100 + RISK[:100], "g=b": 100.3 + RISK[100:]}
+    levels = ["a"] * 100 + ["b"] * 200
+    mean = metrics.by_subgroup(metrics.mean, np.concatenate([*samples.values()]), groups={"g": levels})
+    (forest,) = draw_forests(release([(300, {"m": mean})] * 3, results={"subgroups": {"g": ["a", "b"]}}).record)
+    svg = ElementTree.fromstring(f"<svg>{''.join(forest.elements)}</svg>")
+    texts = {node.text: (float(node.get("x")), float(node.get("y"))) for node in svg.iter("text")}
+    ticks = {x: float(text) for text, (x, y) in texts.items() if texts["all"][1] < y < texts["m"][1]}
+    assert 100 <= min(ticks.values()) < max(ticks.values()) <= 101
+    assert min(ticks) < texts["m"][0] < max(ticks)
+    squares = {node[0].text: node for node in svg.iter("rect")}
+    for label, values in samples.items():
+        x, y, side = (float(squares[label].get(name)) for name in ("x", "y", "width"))
+        assert np.interp(x + side / 2, list(ticks), list(ticks.values())) == pytest.approx(values.mean(), abs=0.002)
+        assert y + side / 2 == pytest.approx(texts[label][1], abs=6)
+
+
+@pytest.mark.parametrize(("role", "title"), [("Train", "Results by silo, round 1:"), ("Evaluate", "Results by silo:")])
+def test_the_console_names_the_round_only_for_a_training_job(role, title):
+    record = release(split(metrics.mean, RISK), results={"bySilo": True}, role=role).record
+    assert title in by_silo_lines([record])

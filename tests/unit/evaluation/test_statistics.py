@@ -219,3 +219,9 @@ def test_the_intervals_cover_the_truth():
         covered.append([intervals[name][0] <= truth <= intervals[name][1] for name, truth in truths.items()])
     coverage = dict(zip(truths, np.mean(covered, axis=0), strict=True))
     assert coverage == pytest.approx(dict.fromkeys(truths, 0.95), abs=0.033)  # three standard errors
+
+
+def test_training_silos_get_twenty_score_groups_of_equal_size():
+    scores = np.repeat(np.linspace(0.1, 0.9, 100), 20)
+    record = release(split(metrics.auc, np.arange(2000) % 2, scores), role="Train").record
+    assert [group[:2] for group in record.pooled["m"]["groups"]] == [[50, 50]] * 20

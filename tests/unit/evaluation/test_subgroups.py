@@ -7,7 +7,8 @@ from itertools import combinations
 import numpy as np
 import pandas as pd
 import pytest
-from sklearn.metrics import roc_auc_score
+from scipy import stats
+from sklearn.metrics import recall_score, roc_auc_score
 
 from umbel import metrics
 from umbel.common.failure import Failure
@@ -223,3 +224,29 @@ def test_subgroups_of_fewer_silos_than_min_cohort_are_rejected():
 def test_a_withheld_variable_is_a_warning():
     assert release([silo(w=20)] * 3, results=RESULTS).warnings.keys() == {"the subgroups of g"}
     assert release([silo(w=20, x=20)] * 3, results=RESULTS).warnings == {}
+
+
+@pytest.mark.parametrize("masks", ["", "Everyone"])
+@pytest.mark.parametrize(
+    ("negatives", "expected"), [(0, [["w", "x"], ["y"]]), (3, [["w", "x"], ["y"]]), (4, [["w"], ["x"], ["y"]])]
+)
+def test_a_row_of_recall_needs_enough_examples_of_both_classes(masks, negatives, expected):
+    """Three silos with four negatives each reach the threshold of 11."""
+    ill = np.r_[np.arange(20) >= negatives, np.arange(40) % 2]
+    predicted = np.arange(60) % 3 > 0
+    levels = np.repeat(["w", "x", "y"], 20)
+    recall = metrics.by_subgroup(metrics.recall, ill, predicted, groups={"g": levels})
+    found = release([(60, {"m": recall})] * 3, results=RESULTS, masks=masks)
+    assert found.rows() == expected
+    for row in expected:
+        chosen = np.isin(levels, row)
+        value, _, _ = found.estimate(subgroup=f"g={'+'.join(row)}")
+        assert value == pytest.approx(recall_score(ill[chosen], predicted[chosen]))
+
+
+@pytest.mark.parametrize("masks", ["", "Everyone"])
+def test_each_row_of_a_mean_has_the_t_interval_of_its_own_examples(masks):
+    found = release([silo(w=2, x=8, y=30)] * 3, results=RESULTS, masks=masks)
+    for label, values in {"g=w+x": [*range(10)] * 3, "g=y": [*range(10, 40)] * 3}.items():
+        expected = stats.ttest_1samp(values, 0).confidence_interval()
+        assert found.estimate(subgroup=label)[1:] == pytest.approx(expected, abs=0.05)
