@@ -8,21 +8,25 @@ from __future__ import annotations
 import asyncio
 import json
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 from reference.masked import MaskedDeployment
 
+from umbel.core.task_batch import JoinedJob
 from umbel.secure_aggregation import masked_rounds
+from umbel.secure_aggregation.identity import Objection
 from umbel.secure_aggregation.masking_silo import UPDATES
+from umbel.secure_aggregation.server_parameters import check_algorithm
 from umbel.secure_aggregation.server_sum import ServerSum
 from umbel.secure_aggregation.unmasking_journal import JournalEntry, UnmaskingJournal
+from umbel.tensors.layout import Layout
 from umbel.wire import umbel_pb2 as pb
 
 from .curious_server import CHECKPOINT, Curious, OneRound
-from .pinned_silos import MODEL, SILOS, Silo, all_keys, context
+from .pinned_silos import MODEL, SILOS, TERMS, Silo, all_keys, context
 
 ROOT = Path(__file__).parents[3]
 
@@ -235,3 +239,20 @@ def test_the_journal_keeps_the_fields_that_earlier_releases_read() -> None:
     UnmaskingJournal([], lines.append).note_upload(pb.SumContext.FromString(context()), [2, 5], 7)
     fields = {"round": 1, "survivors": {}, "numbers": [7], "steps": [2, 5]}
     assert json.loads(lines[0]) == [f"upload/1/{MODEL.hex()}", fields]
+
+
+@pytest.mark.parametrize(
+    ("change", "objection"),
+    [
+        ({"algorithm": ""}, "left out the client-side logic"),
+        ({"parameters": {"clientLearningRate": 9.0}}, "other parameters"),
+    ],
+)
+def test_the_welcome_cannot_change_the_approved_algorithm(change: dict[str, Any], objection: str) -> None:
+    parameters = {"clientLearningRate": 0.1}
+    terms = replace(TERMS, strategy="SCAFFOLD", weighting="Uniform", parameters=parameters)
+    signed = pb.SumContext(parameters=parameters)
+    job = JoinedJob("uid", seed=0, config={}, model=Layout(()), algorithm="SCAFFOLD", parameters=parameters)
+    check_algorithm(terms, signed, job, reply_bound=0.0)
+    with pytest.raises(Objection, match=objection):
+        check_algorithm(terms, signed, replace(job, **change), reply_bound=0.0)
