@@ -33,6 +33,7 @@ def losses(run: Path) -> list[float]:
     return [json.loads(line)["evaluate"]["loss"] for line in lines]
 
 
+@pytest.mark.essential
 def test_baselines_equal_plain_runs(tmp_path: Path) -> None:
     study = Study(tmp_path, [0, 3])
     halves = [np.split(rows, 2) for rows in study.rows]

@@ -210,3 +210,16 @@ def test_an_undeclared_final_metric_does_not_lose_the_others(tmp_path: Path, cap
     assert run.outcome == "Complete"
     assert read_returned(run) == pytest.approx({"test_loss": TEST_LOSS, "test_auc": np.nan}, nan_ok=True)
     assert "NaN for test_auc, since the job has not declared it" in read_output(capfd)
+
+
+@pytest.mark.essential
+@pytest.mark.parametrize(
+    ("published", "counts_as_loss"), [(["loss"], False), (["loss", "test_loss"], True), ([], True)]
+)
+def test_after_a_restart_a_test_loss_does_not_replace_the_validation_loss(
+    published: list[str], counts_as_loss: bool
+) -> None:
+    restarted = ReportedValues()
+    restarted.published = dict.fromkeys(published, 1.0)
+    resolved = restarted.resolve_names({"test_loss": 49.0}, declared=["loss", "test_loss"])
+    assert ("loss" in resolved) == counts_as_loss

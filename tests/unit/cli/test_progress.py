@@ -135,3 +135,10 @@ def test_without_a_terminal_only_a_long_round_says_its_deadline(capsys: pytest.C
 def test_a_silo_that_was_absent_counts_in_the_line() -> None:
     now = said(record(1, invited=4, full=3, partial=1, absent=1))
     assert "   4/5 updates (1 cut short, 1 absent)   " in progress.line(now.history[0], now)
+
+
+@pytest.mark.parametrize(("total", "has_progress"), [(20, True), (0, False)])
+def test_only_a_training_job_shows_progress_before_round_1(total: int, has_progress: bool) -> None:
+    console = Console(file=io.StringIO(), width=120, record=True)
+    console.print(progress.render("digits", said(phase="Gathering", round=0, total=total)))
+    assert (f"round 0/{total}" in console.export_text()) == has_progress

@@ -5,6 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
@@ -66,3 +67,10 @@ def test_a_client_that_cannot_start_says_why_in_one_line(tmp_path, capsys, monke
     error = capsys.readouterr().err
     assert error.startswith(fault)
     assert error.count("\n") == 1
+
+
+@pytest.mark.parametrize(("options", "weight"), [({"weight": "200"}, 200), ({}, 0)])
+def test_the_declared_weight_reaches_the_client(tmp_path, options, weight):
+    with mock.patch("umbel.cli.client.run_client", return_value=0) as run_client:
+        assert run(client(tmp_path, **ANY, **options)) == 0
+    assert run_client.call_args.kwargs["options"].weight == weight

@@ -12,12 +12,15 @@ import numpy as np
 import pytest
 from safetensors.numpy import save_file
 
+from umbel.common.continuing import JOB_VARIABLE, STATE_VARIABLE
+from umbel.rounds.saved_state import SavedState
 from umbel.server import initial_model
 from umbel.server.initial_model import InitialModelError
+from umbel.server.starting_state import starting_state
 from umbel.server.storage import tensors
 from umbel.server.storage.model_uri import ModelUriError
 from umbel.tensors.frozen import digest
-from umbel.tensors.layout import LayoutError
+from umbel.tensors.layout import Layout, LayoutError
 
 from . import disk
 from .starting import begin, of_file
@@ -64,6 +67,24 @@ async def test_a_checkpoint_comes_before_everything_else(tmp_path: Path) -> None
     assert found.info is not None
 
 
+async def test_a_continued_job_starts_from_the_earlier_jobs_checkpoint(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    weights = np.array([1.0, 2.0])
+    layout = Layout.of({"w": weights})
+    model = layout.empty()
+    layout.views(model)["w"][:] = weights
+    earlier = disk.store(tmp_path / "earlier/checkpoints", uid="earlier")
+    earlier.save(1, model, layout, {}, {"engine": SavedState(committed=1).to_json()})
+    monkeypatch.setenv(STATE_VARIABLE, str(tmp_path / "earlier"))
+    monkeypatch.setenv(JOB_VARIABLE, "earlier")
+    save_file({"w": np.zeros(2)}, tmp_path / "initial.safetensors")
+    first = job(initial={"from": "Checkpoint", "uri": str(tmp_path / "initial.safetensors")})
+    continued = first.model_copy(update={"spec": first.spec.model_copy(update={"continue_from": "earlier"})})
+    found = await starting_state(continued, disk.store(tmp_path / "own/checkpoints"), [])
+    assert (found.round, found.down.views(found.model)["w"].tolist()) == (1, [1.0, 2.0])
+
+
 # ---- the app's `initial`
 
 
@@ -90,6 +111,7 @@ async def test_local_parameters_are_left_out_of_the_model(tmp_path: Path) -> Non
 
 
 @pytest.mark.process
+@pytest.mark.essential
 @pytest.mark.parametrize(
     ("initial", "fault"),
     [

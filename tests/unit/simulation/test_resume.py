@@ -166,8 +166,9 @@ def test_a_model_that_never_changes_is_still_reported(tmp_path: Path, capsys: py
 
 
 @pytest.mark.parametrize("kind", ["local", "central"])
-def test_a_baseline_stays_one(tmp_path: Path, kind: str) -> None:
-    job = job_in(tmp_path)
+@pytest.mark.parametrize("initial", [False, True])
+def test_a_baseline_stays_one(tmp_path: Path, kind: str, initial: bool) -> None:
+    job = job_in(tmp_path, evaluation={"initial": initial})
     (tmp_path / "simulation.yaml").write_text("central: d-9")
     local = umbel.compare(job, baselines=kind, out=tmp_path / "out", quiet=True).runs[1].path
     before = results(local)

@@ -1,0 +1,33 @@
+"""What the final status of a script's job says about its closing round."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from umbel.common.closing import LOST_BEST
+from umbel.rounds import actions as do
+from umbel.rounds import events as ev
+from umbel.rounds.attempt import DONE
+
+from .play import Play, job, last, make_full_update
+
+
+@pytest.mark.parametrize(
+    ("best_round", "explanation"),
+    [(0, "the closing round was left out"), (LOST_BEST, "1 silo had lost the best weights")],
+)
+def test_a_closing_round_that_did_not_happen_is_explained(best_round: int, explanation: str) -> None:
+    play = Play(job(app={"script": "train.py"}, rounds={"total": 5}))
+    play.join_all()
+    play.whole_round(loss=1.0)
+    play.tell(replace(make_full_update("s0", round=2), closing=True, best_round=best_round))
+    for silo in ("s1", "s2", "s3"):
+        play.decline(silo, reason=DONE)
+    if best_round != LOST_BEST:  # its update was accepted, so one more attempt lets that script end
+        ending = last(play.done, do.OpenRound)
+        for silo in ending.cohort:
+            play.tell(ev.Declined(silo, ending.round, ending.attempt, evaluation=False, reason=DONE))
+    assert play.phase == "Complete"
+    assert explanation in play.engine.view(play.now).message
