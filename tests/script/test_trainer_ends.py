@@ -81,6 +81,7 @@ def test_a_silo_without_room_for_them_says_that_they_are_lost(framework: str, tm
 
 @pytest.mark.parametrize(("cap", "loss"), [(99, 1.5), (3, 0.5)])
 @pytest.mark.parametrize("framework", FRAMEWORKS)
+@pytest.mark.essential
 def test_a_later_call_evaluates_the_final_model(framework: str, cap: int, loss: float, tmp_path: Path) -> None:
     silo = OverfittingSilo(total=cap, rounds=cap, published=lambda round_: 77.0)
     assert silo.run(tmp_path, f"{framework} unvalidated") == loss  # and not the pooled one

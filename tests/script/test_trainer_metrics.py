@@ -70,6 +70,7 @@ def load_recipe(name: str, **variables: Any) -> Any:
 
 
 @pytest.mark.parametrize("logger", ["recipe", "each batch", "callback"])
+@pytest.mark.essential
 def test_lightning(silo: PoolingSilo, logger: str) -> None:
     import lightning
 
