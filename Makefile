@@ -61,8 +61,10 @@ clean:  ## remove .venv, build output, runs and tool caches
 SYSTEM := (api or cluster or slurm or system)
 LIGHT := not frameworks and not $(SYSTEM) and (essential or not process)
 WITH_TORCH := frameworks and not essential and not $(SYSTEM)
-SLOW := tests/fuzz tests/neighbors tests/reference tests/wire tests/docs/test_study.py tests/examples/test_multicenter.py \
-        $(addprefix tests/unit/,analytics evaluation faults frameworks secure_aggregation operator/promises simulation tables)
+SLOW := tests/fuzz tests/neighbors tests/reference tests/wire tests/docs/test_study.py tests/docs/test_validation.py \
+        tests/examples/test_analysis.py tests/examples/test_multicenter.py tests/process/test_evaluation_failures.py \
+        $(addprefix tests/unit/,analytics evaluation faults frameworks privacy secure_aggregation simulation tables) \
+        $(addprefix tests/unit/operator/,agent/snapshots hub/test_properties.py promises)
 EXPERIMENTS := tests/reference/test_quality.py tests/unit/faults/test_weeks.py \
                tests/unit/simulation/test_outcomes.py tests/unit/simulation/test_science.py
 SMOKE := tests/examples tests/script tests/test_suites.py
@@ -122,7 +124,7 @@ test-all:  ## the linters and every suite below; takes hours, and needs root
 
 ##@ Test suites
 
-test-slow: .venv/.test  ## NumPy reference, simulations, analyses, secure aggregation, fault injection and the protocol
+test-slow: .venv/.test  ## NumPy reference, simulations, analyses, evaluations, privacy, fault injection and the protocol
 	$(PYTEST) $(PARALLEL) $(SUITE_slow)
 
 test-smoke: .venv/.frameworks  ## a few end-to-end PyTorch jobs
