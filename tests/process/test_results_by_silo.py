@@ -60,4 +60,4 @@ def test_a_model_that_one_new_site_has_tested_counts_as_evaluated(tmp_path: Path
     manifest = {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "j"}, "spec": spec}
     (tmp_path / "job.yaml").write_text(json.dumps(manifest))
     said = commands.umbel("run", tmp_path / "job.yaml", "--out", tmp_path / "run")
-    assert "Complete: 0 rounds, evaluated in the test silos" in said
+    assert "Complete: evaluated 60 examples in 1 silo" in said

@@ -142,3 +142,13 @@ def test_only_a_training_job_shows_progress_before_round_1(total: int, has_progr
     console = Console(file=io.StringIO(), width=120, record=True)
     console.print(progress.render("digits", said(phase="Gathering", round=0, total=total)))
     assert (f"round 0/{total}" in console.export_text()) == has_progress
+
+
+@pytest.mark.parametrize(
+    ("metrics", "expected"), [({"loss": 2.0}, "evaluated in the test silos"), ({}, "final model not evaluated")]
+)
+def test_a_trained_model_with_results_only_from_test_silos_counts_as_evaluated(
+    metrics: dict[str, float], expected: str
+) -> None:
+    last = records.parse(record(2, evaluate={}, external={"examples": 60, "metrics": metrics, "intervals": {}}))
+    assert progress.measured(2, [last]) == f"2 rounds, {expected}"
