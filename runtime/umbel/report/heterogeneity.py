@@ -35,6 +35,6 @@ def measure_heterogeneity(values: NDArray[np.float64], variances: NDArray[np.flo
         q=statistic,
         i_squared=excess / statistic if excess else 0.0,
         # (Q - df) / (Σw - Σw² / Σw), in a form that subtracts nothing in the denominator.
-        tau_squared=excess * weights.sum() / (weights @ leave_one_out.sum(axis=1)),
+        tau_squared=float(excess * weights.sum() / (weights @ leave_one_out.sum(axis=1))),
         most_different=int(np.argmin([cochran_q(line) for line in leave_one_out])),
     )

@@ -85,7 +85,7 @@ def _compare_events(histogram: ScoreHistogram) -> Details:
     if bins[0] == BIN_OF_ZERO:
         return _undefined("all scores are 0")
     sizes = negatives + positives
-    ratio = positives.sum() / (sizes @ sigmoid(histogram.logits))
+    ratio = float(positives.sum() / (sizes @ sigmoid(histogram.logits)))
     factor = math.exp(Z * math.sqrt(negatives.sum() / sizes.sum() / positives.sum()))
     return _estimate(ratio, ratio / factor, ratio * factor)
 

@@ -40,7 +40,7 @@ def group_by_risk(histogram: ScoreHistogram, min_count: int) -> Details:
     steps = np.zeros((len(CUTOFFS), 3))
     np.add.at(steps, np.searchsorted(bins_of(CUTOFFS), histogram.bins, side="right") - 1, _tabulate(histogram))
     # The blocks do not depend on outcomes, so a cutoff says nothing about the patient next to it.
-    blocks = merge_runs(len(steps), lambda run: steps[run, :2].sum() >= min_count)
+    blocks = merge_runs(len(steps), lambda run: bool(steps[run, :2].sum() >= min_count))
     totals = np.array([steps[block].sum(axis=0) for block in blocks])
     groups = merge_runs(len(blocks), lambda run: not _has_small_count(totals[run].sum(axis=0), min_count))[::-1]
     return {
