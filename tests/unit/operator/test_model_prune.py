@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import json
 from typing import Any
 from unittest.mock import AsyncMock
@@ -23,6 +24,8 @@ from .api_fake import Api
 
 CLAIM = "PersistentVolumeClaim"
 EVERYTHING = ["--all-users", "--include-newest", "--include-unfetched", "--include-unknown"]
+# Click 8.1 captures stderr separately only on request. Later versions always do, and reject the option.
+SEPARATE_STDERR = {"mix_stderr": False} if "mix_stderr" in inspect.signature(CliRunner).parameters else {}
 
 
 class Hub(Api):
@@ -268,7 +271,7 @@ def test_remove_names_another_submitter_and_asks_in_a_terminal(
     if is_deleted:
         hub.delete_job()
     monkeypatch.setattr(model, "has_terminal", lambda: is_terminal)
-    done = CliRunner().invoke(model.rm, ["study", "-n", "default", "--uid=10", *options], input=answer)
+    done = CliRunner(**SEPARATE_STDERR).invoke(model.rm, ["study", "-n", "default", "--uid=10", *options], input=answer)
     assert done.exit_code == 0
     assert ("a job that grace submitted" in done.stderr) == (by == "grace")
     assert hub.days() == ([1, 9] if is_removed else [1, 9, 10])
@@ -280,7 +283,7 @@ def test_remove_names_another_submitter_and_asks_in_a_terminal(
 def test_get_says_when_the_name_has_passed_to_a_colleague(hub: Hub, monkeypatch: pytest.MonkeyPatch, by: str) -> None:
     monkeypatch.setattr(volumes, "fetch", AsyncMock(return_value=(3, "sha256:0")))
     hub.add_job(10, by=by)
-    done = CliRunner().invoke(model.get, ["study", "-n", "default"])
+    done = CliRunner(**SEPARATE_STDERR).invoke(model.get, ["study", "-n", "default"])
     assert done.stdout == "study.safetensors: round 3, sha256:0\n"
     if by == "ada":
         assert done.stderr == ""
