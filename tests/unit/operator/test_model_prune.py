@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import io
 import json
 from typing import Any
 from unittest.mock import AsyncMock
@@ -242,7 +243,11 @@ def test_a_rejected_annotation_does_not_block_a_deletion(hub: Hub, monkeypatch: 
 def test_remove_asks_which_volume(hub: Hub, monkeypatch: pytest.MonkeyPatch, answer: str, left: list[int]) -> None:
     hub.add_job(10)
     monkeypatch.setattr(model, "has_terminal", lambda: True)
-    CliRunner().invoke(model.rm, ["study", "-n", "default"], input=answer)
+    # Not CliRunner: in Click 8.1 it never signals the end of input, so the prompt would repeat forever.
+    monkeypatch.setattr("sys.stdin", io.StringIO(answer))
+    with pytest.raises(SystemExit) as exited:
+        model.rm.main(["study", "-n", "default"])
+    assert exited.value.code == (0 if answer else 1)
     assert hub.days() == left
 
 
