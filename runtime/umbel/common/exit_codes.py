@@ -13,4 +13,5 @@ SCRIPT_REFUSED: Final = 4  # only of the process that makes the initial model: t
 FAULT: Final = 70  # a bug; not Python's 1, after which a server would not be started again
 UNUSABLE_DISK: Final = 74  # the disk is full, unavailable or in use; another try may succeed
 STOPPED: Final = 75  # stopped by a signal or for a restart; the next start continues the work
+PAUSED: Final = 76  # an idle client; its agent starts it again when the job has work for it
 INTERRUPTED: Final = 130  # the user pressed Ctrl-C

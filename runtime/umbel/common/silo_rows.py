@@ -23,6 +23,7 @@ WAITING_FOR_TURN: Final = "WaitingForTurn"
 STARTING: Final = "Starting"
 CONNECTED: Final = "Connected"
 DISCONNECTED: Final = "Disconnected"
+PAUSED: Final = "Paused"  # its client has exited, and is started again when the job has work for it
 SUSPENDED: Final = "Suspended"  # by the hub's administrator
 ENDED: Final = "Ended"
 UNKNOWN: Final = "Unknown"

@@ -47,6 +47,7 @@ PREPARING: Final = "Preparing"
 PREFLIGHT: Final = "Preflight"
 WAITING_FOR_LEDGERS: Final = "WaitingForLedgers"  # the hub then lets the agents debit the job
 ROUND_OPEN: Final = "RoundOpen"
+WAITING_FOR_QUEUED_SILOS: Final = "WaitingForQueuedSilos"  # also while a round or an evaluation is open
 WAITING_FOR_SURVIVORS: Final = "WaitingForSurvivors"
 UNMASKING: Final = "Unmasking"
 COMMITTING: Final = "Committing"
