@@ -104,6 +104,9 @@ class Admin:
                 "PUT", address, "/starting", job=job, namespace=namespace, body=sorted(instructions.starting)
             )
         await self._call("PUT", address, "/members", job=job, namespace=namespace, body=sorted(members))
+        with contextlib.suppress(Unknown):  # an earlier version, whose rounds do not wait for queued silos
+            requeuing = sorted(instructions.requeuing)
+            await self._call("PUT", address, "/requeuing", job=job, namespace=namespace, body=requeuing)
         with contextlib.suppress(Unknown):  # an earlier version, which does not know of queues
             await self._call("PUT", address, "/queued", job=job, namespace=namespace, body=sorted(instructions.queued))
 

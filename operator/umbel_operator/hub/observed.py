@@ -36,6 +36,7 @@ class SiloState:
     invited: bool = False  # whether its agent joins by an invitation
     version: str = ""  # of its agent, if that has reported it
     has_pods: bool = True  # whether its clients run in Kubernetes
+    uses_slurm: bool = False
     max_clients: int | None = None  # how many clients it runs at once, if its site file limits that
 
     def admits(self, namespace: str) -> bool:
@@ -156,6 +157,7 @@ class ServerInstructions:
         keys: See `pinned_keys`.
         starting: The members for whose clients round 1 waits.
         timeouts: Empty if the server accepts no timeouts.
+        requeuing: The members whose clients are between two allocations, but not in the queue itself.
     """
 
     epoch: int
@@ -170,3 +172,4 @@ class ServerInstructions:
     keys: Mapping[str, str] = field(default_factory=dict)
     starting: frozenset[str] = frozenset()
     timeouts: Timeouts = field(default_factory=dict)
+    requeuing: frozenset[str] = frozenset()

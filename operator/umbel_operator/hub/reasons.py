@@ -73,6 +73,10 @@ DENIALS: Final = ("Denied", DENIED_EARLIER)  # decisions of a person, unlike ref
 
 # Reasons that an agent gives while the silo's scheduler has not started the client yet.
 QUEUED: Final = frozenset({"Queued", "PendingTimeout", "NodesUnavailable", "PartitionDown", "BudgetUsedUp", "Held"})
+# Reasons that an agent gives between the end of an allocation and the client's return to the queue.
+REQUEUING: Final = frozenset({"Preempted", "NodeFailed", "TimeLimit", "Stopped", "Ending", "Submitting", "QueueFull"})
+# Reasons that an agent gives while it starts a client, with or without a queue.
+LAUNCHING: Final = frozenset({"Pending", "Starting"})
 
 VOLUME_DELETED: Final = "VolumeDeleted"
 PROGRESS_LOST: Final = "ProgressLost"  # used only in Events

@@ -52,7 +52,7 @@ WAITS: Final = {
     **dict.fromkeys(("Queued", "QueueFull"), Cause("the client in {} waits in the site's queue", WAIT)),
     **dict.fromkeys(
         ("Preempted", "NodeFailed", "TimeLimit", "Stopped", "Ending"),
-        Cause("the batch job in {} has ended, and the next one follows", WAIT),
+        Cause("the allocation in {} has ended, and the client returns to the queue", WAIT),
     ),
 }
 

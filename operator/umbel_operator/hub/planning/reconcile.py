@@ -67,6 +67,7 @@ from umbel_operator.hub.planning.plan import (
     RecordEvent,
     SetStatus,
 )
+from umbel_operator.hub.planning.queued_silos import queued_silos, requeuing_silos
 from umbel_operator.hub.planning.server_pod import NODE_LOST_SECONDS, PodState
 from umbel_operator.hub.planning.timeouts import timeouts_to_send
 from umbel_operator.hub.planning.versions import operator_too_old
@@ -376,7 +377,8 @@ def _plan_server_instructions(view: JobView) -> Iterator[InstructServer]:
         updates=rounds.updates or usual_updates(spec, len(spec.quorum_silos)),
         quorum=rounds.quorum or 1,
         output=spec.model.output.uri,
-        queued=frozenset(silo.participant.name for silo in view.silos if silo.member and silo.reason in reasons.QUEUED),
+        queued=queued_silos(view.silos),
+        requeuing=requeuing_silos(view.silos, view.observed),
         settings=spec.settings().own,
         keys=pinned_keys(view),
         starting=starting_silos(view.job, view.silos),

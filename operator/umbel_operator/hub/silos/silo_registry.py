@@ -165,6 +165,7 @@ def _build_silo_state(item: Object, lease: Object | None, now: float) -> SiloSta
         invited=names.INVITED_UNTIL in (item["metadata"].get("annotations") or {}),
         version=reports.text(report, "version") or "",
         has_pods=reports.text(report, "backend") in (None, "kubernetes"),
+        uses_slurm=reports.text(report, "backend") == "slurm",
         max_clients=reports.max_clients(report),
     )
 

@@ -136,6 +136,20 @@ def test_a_pod_that_kueue_holds_is_queued_for_any_time() -> None:
     assert diagnose([held], pending_seconds=86_400, now=NOW).ready.reason == "Queued"
 
 
+def test_a_kueue_eviction_is_reported_as_a_preemption() -> None:
+    evicted = pod()
+    evicted["metadata"]["deletionTimestamp"] = timestamp(NOW)
+    evicted["status"] = {
+        "conditions": [{"type": "TerminationTarget", "status": "True", "reason": "WorkloadEvictedDueToPreempted"}],
+        "containerStatuses": [{"name": "client", "state": RUNNING}],
+    }
+    assert diagnose([evicted], now=NOW).ready.reason == "Preempted"
+    evicted["status"]["containerStatuses"][0]["state"] = {"terminated": {"exitCode": 137}}
+    assert diagnose([evicted], now=NOW).ready.reason == "Preempted"
+    successor = {**pod(), "spec": {"schedulingGates": [{"name": "kueue.x-k8s.io/admission"}]}}
+    assert diagnose([evicted, successor], now=NOW).ready.reason == "Queued"
+
+
 def test_a_gpu_that_is_not_visible_is_reported(tmp_path: Path) -> None:
     world = World(tmp_path, resources={"limits": {"nvidia.com/gpu": "1"}})
     world.settle()

@@ -113,6 +113,36 @@ def test_the_server_is_told_which_clients_wait_in_a_queue() -> None:
     assert told_queued(world) == [frozenset()], "the members have changed; he is none"
 
 
+def requeuing_after(world: World, *reports: str) -> list[bool]:
+    """Returns whether the server has been told that hospital-b is requeuing, after each report of its agent."""
+    told = []
+    for reason in reports:
+        report(world, "hospital-b", reason)
+        world.one_pass()
+        told.append("hospital-b" in world.instructions.requeuing)
+    return told
+
+
+def test_a_slurm_client_is_requeuing_between_two_allocations() -> None:
+    world = started()
+    world.silo("hospital-b", has_pods=False, uses_slurm=True)
+    for reason in ("Preempted", "NodeFailed", "TimeLimit", "Stopped", "Ending", "Submitting", "QueueFull"):
+        assert requeuing_after(world, reason, "Running") == [True, False]
+    assert requeuing_after(world, "Pending", "Queued", "Starting") == [True, False, True]
+    assert requeuing_after(world, "Failed", "OutOfMemory", "StoppedEarly") == [False] * 3
+    assert requeuing_after(world, "Preempted") == [True]
+    world.silo("hospital-b", alive=False)
+    assert requeuing_after(world, "Preempted") == [False]
+
+
+def test_a_starting_pod_is_requeuing_only_after_a_queue_or_an_eviction() -> None:
+    world = started()
+    assert requeuing_after(world, "Running", "Pending") == [False, False]
+    assert requeuing_after(world, "Preempted", "Pending", "Queued", "Pending") == [True, True, False, True]
+    assert requeuing_after(world, "ImagePullBackOff", "Pending") == [False, False]
+    assert requeuing_after(world, "Queued", "Pending", "Running", "Pending") == [False, True, False, False]
+
+
 def test_a_server_of_another_job_is_ignored() -> None:
     world = World()
     world.settle()

@@ -34,6 +34,7 @@ VOLUME_NOT_BOUND = "VolumeNotBound"
 CONFIG_ERROR = "CreateContainerConfigError"
 REFUSED = "Refused"
 QUEUED = "Queued"
+PREEMPTED = "Preempted"
 SECRET_MISSING = "SecretMissing"
 DATA_MISSING = "DataMissing"
 POD_REFUSED = "PodNotAdmitted"
@@ -61,6 +62,8 @@ def diagnose(
         pending_seconds: How long no container has run, as far as the agent has observed.
     """
     pod = newest(pods)
+    if pod is not None and _is_evicted_by_kueue(pod):
+        return not_ready(PREEMPTED, "Kueue has evicted its pod, and the next pod goes back into the queue")
     # The exit code of a pod that was evicted or deleted is no crash. What matters is why it has no successor.
     if pod is None or ("deletionTimestamp" in pod["metadata"] and not running([pod])):
         failure = find(((deployment or {}).get("status") or {}).get("conditions"), "ReplicaFailure")
@@ -129,6 +132,11 @@ def running(pods: Iterable[Object]) -> bool:
 def queued(pods: Iterable[Object]) -> bool:
     """Whether a scheduling gate holds a pod back, which is how Kueue queues the pods of a Deployment."""
     return any((pod.get("spec") or {}).get("schedulingGates") for pod in pods)
+
+
+def _is_evicted_by_kueue(pod: Object) -> bool:
+    """Kueue sets this condition on a pod before it deletes the pod."""
+    return find((pod.get("status") or {}).get("conditions"), "TerminationTarget").get("status") == "True"
 
 
 def _age(pod: Object) -> tuple[bool, str, str]:

@@ -1,0 +1,32 @@
+"""Finds the silos whose clients are in a site's queue, or between two allocations. Pure.
+
+A round that needs such a silo waits for it, and does not count its absence as a crash.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from umbel_operator.hub import reasons
+from umbel_operator.hub.observed import Observed
+from umbel_operator.hub.planning.participants import SiloStatus
+
+
+def queued_silos(silos: Iterable[SiloStatus]) -> frozenset[str]:
+    """Returns the members whose clients wait in a scheduler's queue."""
+    return frozenset(silo.participant.name for silo in silos if silo.member and silo.reason in reasons.QUEUED)
+
+
+def requeuing_silos(silos: Iterable[SiloStatus], observed: Observed) -> frozenset[str]:
+    """Returns the members whose clients are on their way into a queue, or out of it."""
+    return frozenset(silo.participant.name for silo in silos if silo.member and _is_requeuing(silo, observed))
+
+
+def _is_requeuing(silo: SiloStatus, observed: Observed) -> bool:
+    if silo.reason not in reasons.LAUNCHING:
+        return silo.reason in reasons.REQUEUING
+    # Every Slurm job passes through a queue. A pod has done so only if it was last reported as queued or requeuing.
+    name = silo.participant.name
+    last_sent = observed.instructions
+    was_queued = last_sent is not None and (name in last_sent.queued or name in last_sent.requeuing)
+    return observed.silos[name].uses_slurm or was_queued
