@@ -11,6 +11,7 @@ CLIENT_SLOT = "place"  # one of the site's maxClients
 ANYTHING = "*"  # something that every client uses, such as memory
 
 STALL_SECONDS = 300.0  # how long an admitted job may stay below its quorum while another one waits for it
+DEADLOCK_SECONDS = 30.0  # how long jobs wait for each other before one yields; a queue with room admits a pod sooner
 
 # Asking: its silos have not answered yet. Waiting: none of its clients runs. Blocked: only those clients are started
 # that wait for room. Trying: all are started, and no round opens. Admitted: it may train.
@@ -32,10 +33,14 @@ class Request:
     asking: bool = False  # its silos have not answered yet
     admitted: bool = False  # the job's status says so
     begun: bool = False  # it has committed a round
-    trains: bool = False
+    trains: bool = False  # it has its quorum, and its open round needs no queued silo
     queued: bool = False  # it waits only for the queues of its sites
     loading: bool = False  # enough clients run, or are being started
     patience: float = 0.0  # how long its server waits for a silo that is absent
+    # Both are empty unless the job is below its quorum and queued in a Kubernetes silo.
+    gated: frozenset[str] = frozenset()  # the Kubernetes silos in which its client is queued
+    running: frozenset[str] = frozenset()  # the Kubernetes silos in which its client runs
+    in_slurm_queue: frozenset[str] = frozenset()  # silos where its client is queued in Slurm, and takes no client slot
 
 
 @dataclass(frozen=True)
@@ -49,6 +54,7 @@ class Turn:
     busy: frozenset[str] = frozenset()  # the silos for which it waits
     stepped_back: float | None = None  # when it last let other jobs go first
     yielded_to: frozenset[str] = frozenset()  # the uids of those jobs
+    deadlocked_since: float | None = None  # since when it is the youngest job in a cycle; kept while it yields
     stall_seconds: float = STALL_SECONDS  # how long it may stay below its quorum
     until: float | None = None  # when time alone may change something
 
@@ -59,12 +65,14 @@ class Turn:
     @cached_property
     def competes(self) -> bool:
         """Whether the job needs anything that may be scarce. Most jobs without devices do not."""
-        return bool(self.lacked) or any(self.request.needs.values())
+        return bool(self.lacked or self.request.gated) or any(self.request.needs.values())
 
     def runs_in(self, silo: str) -> bool:
         """Whether the job's client is to run in this silo."""
         if self.stage == "Blocked":
             return silo in self.busy
+        if self.stage == "Waiting":  # a place in Slurm's queue may have taken days to earn, and blocks no other job
+            return bool(self.yielded_to) and silo in self.request.in_slurm_queue
         return self.stage in ("Trying", "Admitted") and silo in self.request.needs
 
 

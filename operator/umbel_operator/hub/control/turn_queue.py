@@ -105,4 +105,5 @@ def _seen_by_others(turn: Turn | None) -> object:
     if turn is None:
         return None
     request = turn.request
-    return turn.stage, turn.rank, turn.lacked, turn.busy, request.needs, request.lacks, request.trains
+    of_request = request.needs, request.lacks, request.trains, request.gated, request.running
+    return turn.stage, turn.rank, turn.lacked, turn.busy, of_request

@@ -21,9 +21,10 @@ from umbel_operator.hub import reasons
 from umbel_operator.hub.job_queue import ANYTHING, CLIENT_SLOT, Request, Turn
 from umbel_operator.hub.observed import Object, Observed, SiloState
 from umbel_operator.hub.planning import server_pod
-from umbel_operator.hub.planning.job_stage import JobStage, has_begun, is_training
+from umbel_operator.hub.planning.job_stage import JobStage, has_begun, is_training, waits_for_queued_silos
 from umbel_operator.hub.planning.needed_silos import counting, denials, needed
 from umbel_operator.hub.planning.participants import SiloStatus, named
+from umbel_operator.hub.planning.queued_silos import queued_silos, requeuing_silos
 from umbel_operator.hub.planning.turns import next_turn
 
 ANSWER_SECONDS = 120.0  # how long a live agent may take to say whether a job needs an approval
@@ -178,8 +179,15 @@ def _request(obj: Object, job: FederatedJob, silos: list[SiloStatus], observed: 
     needs = {name: _needs(silo.participant, sites[name]) for name, silo in members.items()}
     counted = counting(job, members.values())
     ready = sum(silo.ready for silo in counted)
-    queued = sum(silo.reason == "Queued" for silo in counted)
+    returning = queued_silos(counted) | requeuing_silos(counted, observed)
+    paused = sum(silo.reason == reasons.PAUSED for silo in counted)
     coming = sum(silo.reason in ON_ITS_WAY for silo in counted)
+    trains = _trains(obj, observed)
+    waits_for_queue = _round_waits_for_queue(obj, observed)
+    in_queue = queued_silos(silos)
+    with_pods = frozenset(name for name, site in sites.items() if site.has_pods)
+    is_below_quorum = not trains and (waits_for_queue or ready < quorum)
+    gated = in_queue & with_pods if is_below_quorum else frozenset()
     return Request(
         names.job_uid(obj),
         (_created(obj, 0.0), meta["namespace"], meta["name"]),
@@ -190,22 +198,34 @@ def _request(obj: Object, job: FederatedJob, silos: list[SiloStatus], observed: 
         starting=frozenset(name for name, silo in members.items() if silo.reason in BEFORE_PLACEMENT),
         admitted=_was_admitted(obj, observed),
         begun=bool((status.get("round") or {}).get("number")),
-        trains=_trains(obj, observed),
-        queued=ready < quorum <= ready + queued,
+        trains=trains,
+        queued=waits_for_queue or ready < quorum <= ready + paused + len(returning),
         loading=ready + coming >= quorum,
         patience=patience_seconds(job.spec.rounds.timeout_seconds, is_pool=job.spec.pool is not None),
+        gated=gated,
+        running=frozenset(name for name in with_pods if gated and members[name].ready),
+        in_slurm_queue=frozenset(name for name in in_queue - with_pods if sites[name].max_clients is None),
     )
 
 
 def _trains(obj: Object, observed: Observed) -> bool:
-    """Whether the job is training. A preparation counts as training.
+    """Whether the job is training. A preparation counts as training, and a round that waits for queued silos does not.
 
     A server that runs but cannot be reached is assumed to continue as before.
     """
     if observed.server.status is not None or not server_pod.runs(observed.pod):
-        return is_training(observed.server) or (observed.server.status or {}).get("reason") == PREPARING
+        is_preparing = (observed.server.status or {}).get("reason") == PREPARING
+        return is_preparing or (is_training(observed.server) and not waits_for_queued_silos(observed.server))
     before = observed.queue.turns.get(names.job_uid(obj))
     return before.request.trains if before is not None else _was_admitted(obj, observed)
+
+
+def _round_waits_for_queue(obj: Object, observed: Observed) -> bool:
+    """Whether the job's server waits for queued silos. As in `_trains`, an unreachable server continues as before."""
+    if observed.server.status is not None or not server_pod.runs(observed.pod):
+        return waits_for_queued_silos(observed.server)
+    before = observed.queue.turns.get(names.job_uid(obj))
+    return before is not None and before.request.queued and not before.request.trains
 
 
 def _was_admitted(obj: Object, observed: Observed) -> bool:
@@ -246,7 +266,12 @@ def _condition(turn: Turn) -> Condition:
         return Condition(reasons.ADMITTED, "False", reasons.STARTING, "its silos have not answered yet")
     if turn.stage == "Trying":
         return Condition(reasons.ADMITTED, "False", reasons.STARTING, "the silos are starting their clients")
-    if turn.stepped_back is not None:
+    if turn.stepped_back is not None and turn.deadlocked_since is not None:
+        message = (
+            f"it held {named(sorted(turn.busy))} while it was queued behind older jobs that were queued there, so its "
+            "clients were stopped; it resumes from its last round once those jobs train"
+        )
+    elif turn.stepped_back is not None:
         message = "it could not open a round in time, so other jobs go first; then it tries again"
     elif turn.stage == "Blocked":
         message = f"the clients of other jobs have not left {named(sorted(turn.busy))}; it starts by itself after them"

@@ -10,7 +10,7 @@ from umbel.common.patience import patience_seconds
 from umbel.common.silo_causes import ASK_SILO
 from umbel.job import FederatedJob
 from umbel.manifest.fields.rounds import FINAL_MODEL_ROUNDS, Rounds
-from umbel.rounds.reasons import PREPARATION_FAILED, WAITING_FOR_MEMBERS
+from umbel.rounds.reasons import PREPARATION_FAILED, WAITING_FOR_MEMBERS, WAITING_FOR_QUEUED_SILOS
 from umbel_operator import names
 from umbel_operator.conditions import Condition, find, is_true, seconds
 from umbel_operator.hub import reasons
@@ -97,6 +97,11 @@ def is_training(server: ServerAnswer) -> bool:
     )
 
 
+def waits_for_queued_silos(server: ServerAnswer) -> bool:
+    """Whether the server cannot open or finish its round without a silo that is in its site's queue."""
+    return (server.status or {}).get("reason") == WAITING_FOR_QUEUED_SILOS
+
+
 def _exit_code_would_be_lost(observed: Observed, pod: PodState, now: float) -> bool:
     """Whether the pod of a silent server that has completed its job is about to be deleted by force."""
     lost = observed.pod_node_lost
@@ -148,6 +153,8 @@ def _answer_due(job: FederatedJob, server: ServerAnswer, now: float) -> float:
 def _longest_standstill(job: FederatedJob, status: Object) -> float | None:
     """Returns for how many seconds a healthy server's answer may stay the same. None if there is no limit."""
     spec = job.spec
+    if status["reason"] == WAITING_FOR_QUEUED_SILOS:
+        return None
     # The upload of the final model may take any time. Older servers do not tell it from the release of a round.
     if status["phase"] == "Releasing" and status.get("copying", spec.tracking is not None or spec.model.output.uri):
         return None

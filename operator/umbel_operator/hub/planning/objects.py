@@ -153,7 +153,7 @@ def _clients(view: JobView) -> Iterator[Object]:
             continue
         if silo.reason == reasons.SILO_SUSPENDED:
             desired = "Suspended"
-        elif turn is not None and turn.stage == "Blocked" and turn.runs_in(silo.participant.name):
+        elif turn is not None and turn.stage in ("Blocked", "Waiting") and turn.runs_in(silo.participant.name):
             desired = "Running"  # the job waits, but this client has to keep its place in the silo's scheduler
         else:
             desired = view.stage.clients

@@ -7,6 +7,8 @@ once none of them waits for room. Jobs that need nothing scarce in common do not
 A job needs in a silo the devices that its manifest names there, a slot if the site limits its clients, and whatever
 its client was found to lack. It waits only for older jobs that are not admitted, and for admitted ones. An admitted job
 trains and ends, or else it steps back after a while. So there is no deadlock.
+
+A job that waits only for its sites' queues keeps its turn, unless it is deadlocked there (see `deadlocks.py`).
 """
 
 from __future__ import annotations
@@ -14,7 +16,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-from umbel_operator.hub.job_queue import ANYTHING, CLIENT_SLOT, JobQueue, Request, Turn
+from umbel_operator.hub.job_queue import ANYTHING, CLIENT_SLOT, DEADLOCK_SECONDS, JobQueue, Request, Turn
+from umbel_operator.hub.planning.deadlocks import deadlocked_older_jobs
 
 START_SECONDS = 120.0  # a silo's scheduler has scheduled a client, or has said that it cannot, within this time
 LEAVE_SECONDS = 120.0  # a client that was told to stop has left its silo within this time
@@ -41,6 +44,7 @@ def _before_admission(turn: Turn, queue: JobQueue, now: float) -> Turn:
     busy = _needed_by_an_older_job(turn, queue) or _without_a_slot(turn, queue)
     if busy:
         return replace(turn, stage="Waiting", since=None, busy=busy)
+    turn = replace(turn, deadlocked_since=None)
     blocked = _blocked(turn, queue, now)
     if blocked:
         return blocked
@@ -52,6 +56,10 @@ def _before_admission(turn: Turn, queue: JobQueue, now: float) -> Turn:
 
 def _while_admitted(turn: Turn, queue: JobQueue, now: float) -> Turn:
     request = turn.request
+    deadlocked = deadlocked_older_jobs(turn, queue)
+    if deadlocked:
+        return _yield_when_due(turn, deadlocked, now)
+    turn = replace(turn, deadlocked_since=None)
     if request.trains or request.queued:
         return replace(turn, since=None, lacked={} if request.trains else turn.lacked)
     since = now if turn.since is None else turn.since
@@ -70,6 +78,23 @@ def _while_admitted(turn: Turn, queue: JobQueue, now: float) -> Turn:
         stall_seconds = 2 * turn.stall_seconds if request.loading else turn.stall_seconds
         turn = replace(turn, stepped_back=now, yielded_to=waiting, stall_seconds=stall_seconds)
     return replace(turn, stage="Waiting", since=None, until=now)
+
+
+def _yield_when_due(turn: Turn, older: list[Request], now: float) -> Turn:
+    """Stops the youngest job of a lasting deadlock, until one of the ``older`` jobs that wait for it trains."""
+    since = now if turn.deadlocked_since is None else turn.deadlocked_since
+    if now < since + DEADLOCK_SECONDS:
+        return replace(turn, deadlocked_since=since, until=since + DEADLOCK_SECONDS)
+    contested = frozenset(silo for other in older for silo in other.gated & turn.request.running)
+    return replace(
+        turn,
+        stage="Waiting",
+        since=None,
+        lacked={**turn.lacked, **dict.fromkeys(contested, frozenset({ANYTHING}))},  # a quota may cover any resource
+        busy=contested,
+        stepped_back=now,
+        yielded_to=frozenset(other.uid for other in older),
+    )
 
 
 def _needed_by_an_older_job(turn: Turn, queue: JobQueue) -> frozenset[str]:

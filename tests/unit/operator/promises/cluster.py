@@ -56,6 +56,8 @@ class Process:
         said = {"reason": "", "message": "", "history": history, "metrics": {}, "model": model, "output": None}
         if state.phase == "Training" and not self.has_quorum:
             said |= {"phase": "Gathering", "reason": "QuorumNotConnected" if self.told else "WaitingForMemberList"}
+            if self.told and self.told.queued | self.told.requeuing:
+                said |= {"phase": "Training" if history else "Gathering", "reason": "WaitingForQueuedSilos"}
         return {"uid": state.uid, "epoch": state.epoch, "phase": state.phase, **said}
 
 

@@ -24,7 +24,8 @@ LEAVING_SECONDS = 4  # a stopped pod keeps its device this long
 class Site:
     """``room``: how many clients fit. ``kind``: what limits them: `GPU`, "memory", or "maxClients". ``unapproved``:
     names of jobs. ``broken``: names of jobs whose clients never start. ``agent``: "Silent" or "Unreachable"
-    while it cannot report, or cannot see its cluster."""
+    while it cannot report, or cannot see its cluster. ``queue``: the backend, "kubernetes" or "slurm", if the site
+    admits clients in the order of their arrival."""
 
     room: int = 1
     kind: str = GPU
@@ -32,6 +33,8 @@ class Site:
     broken: set[str] = field(default_factory=set)
     agent: str = ""
     pods: dict[str, float] = field(default_factory=dict)  # by the job's name: until when its pod has its room
+    queue: str = ""
+    waiting: list[str] = field(default_factory=list)  # the names of the jobs in the queue
 
 
 class Sites(Cluster):
@@ -54,6 +57,7 @@ class Sites(Cluster):
                 site.pods[job] = now + LEAVING_SECONDS
             elif until <= now:
                 del site.pods[job]
+        site.waiting = [job for job in site.waiting if job in wanted]
         self._chance.shuffle(clients)  # a scheduler knows nothing of the jobs' order
         for client in clients:
             if self._chance.random() < 0.7 and client.get("status") != (status := self._report(client, site)):
@@ -63,6 +67,7 @@ class Sites(Cluster):
         lease, now = self.api.objects.get(("Lease", namespace, names.AGENT)), Clock.time()
         if lease is None or now - lease["beat"] >= 10:
             said = {"version": "0.3.0"} | ({"maxClients": site.room} if site.kind == "maxClients" else {})
+            said |= {"backend": site.queue} if site.queue else {}
             meta = {"name": names.AGENT, "namespace": namespace, "labels": {names.COMPONENT: "agent"}}
             meta["annotations"] = {names.AGENT_REPORT: json.dumps(said)}
             self.api.put({"kind": "Lease", "metadata": meta, "spec": {"renewTime": timestamp(now)}, "beat": now})
@@ -90,6 +95,12 @@ class Sites(Cluster):
             return "WaitingForCertificate" if desired == "Running" else desired, ""
         if job in site.pods:
             return "ImagePullBackOff" if job in site.broken else "Running", ""
+        if site.queue:
+            if job not in site.waiting:
+                site.waiting.append(job)
+            if len(site.pods) >= site.room or site.waiting[0] != job:
+                return "Queued", ""
+            site.waiting.remove(job)
         if len(site.pods) < site.room:
             site.pods[job] = Clock.time() + LEAVING_SECONDS
             return "Pending", ""

@@ -229,6 +229,69 @@ def test_jobs_that_find_a_silo_full_of_other_workloads_end_without_it() -> None:
     play([*four(room=9)[:3], Site(room=0)], story)
 
 
+async def train_a_with_b_queued(hub: Consortium) -> None:
+    """Starts two jobs that each need all of the first three silos."""
+    hub.submit("a", SILOS[:3], rounds={"total": 12, "quorum": 3}, activeDeadlineSeconds=86_400)
+    await hub.until(lambda: hub.cohorts("a"))
+    hub.submit("b", SILOS[:3], activeDeadlineSeconds=86_400)
+    await hub.until(lambda: all(hub.sites[silo].waiting == ["b"] for silo in SILOS[:3]))
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("kind", [GPU, "memory"])
+def test_the_younger_job_yields_after_a_kueue_preemption(kind: str, restarts: bool) -> None:
+    async def story(hub: Consortium) -> None:
+        await train_a_with_b_queued(hub)
+        del hub.sites[SILOS[0]].pods["a"]  # its next pod is queued behind that of b
+        await hub.until(lambda: "b" in hub.sites[SILOS[0]].pods)
+        if restarts:
+            await hub.passes(10)
+            await hub.restart()
+        assert await hub.until_complete("a", "b") == ["a", "b"]
+        assert "WaitingForTurn" not in hub.states["a"]
+        assert hub.states["b"].count("WaitingForTurn") == 1
+
+    play(four(kind=kind, queue="kubernetes"), story)
+
+
+def test_jobs_that_wait_for_each_other_on_slurm_keep_their_places() -> None:
+    async def story(hub: Consortium) -> None:
+        await train_a_with_b_queued(hub)
+        del hub.sites[SILOS[0]].pods["a"]
+        await hub.passes(STALL_SECONDS + 60)
+        assert [hub.sites[silo].waiting for silo in SILOS[:3]] == [["a"], ["b"], ["b"]]
+        assert "WaitingForTurn" not in hub.states["a"] + hub.states["b"]
+
+    play(four(queue="slurm"), story)
+
+
+def test_a_job_that_yields_keeps_its_place_in_a_slurm_queue() -> None:
+    async def story(hub: Consortium) -> None:
+        await train_a_with_b_queued(hub)
+        on_slurm = hub.sites[SILOS[2]]
+        del hub.sites[SILOS[0]].pods["a"]
+        await hub.until(lambda: hub.state("b") == "WaitingForTurn")
+        while hub.state("b") == "WaitingForTurn":
+            assert on_slurm.waiting == ["b"]
+            await hub.passes(1)
+        await hub.until_complete("a", "b")
+
+    play([Site(queue="kubernetes"), Site(queue="kubernetes"), Site(queue="slurm"), Site()], story)
+
+
+def test_jobs_that_are_queued_behind_other_workloads_keep_their_places() -> None:
+    async def story(hub: Consortium) -> None:
+        await train_a_with_b_queued(hub)
+        full = hub.sites[SILOS[0]]
+        full.room = 0
+        del full.pods["a"]
+        await hub.passes(STALL_SECONDS + 60)
+        assert full.waiting == ["b", "a"]
+        assert "WaitingForTurn" not in hub.states["a"] + hub.states["b"]
+
+    play(four(queue="kubernetes"), story)
+
+
 def test_a_job_whose_server_gets_no_address_holds_up_no_other() -> None:
     async def story(hub: Consortium) -> None:
         hub.submit("a", server={"expose": {"type": "NodePort"}})
