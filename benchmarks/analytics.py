@@ -17,6 +17,7 @@ import resource
 import sys
 import tempfile
 import time
+import timeit
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
@@ -32,6 +33,7 @@ import pyarrow.parquet
 from umbel.analytics.driver import Questions, program
 from umbel.core.questions.in_process import run_in_process
 from umbel.metrics import concordance
+from umbel.sdk.concordance import count_pairs
 from umbel.sdk.context import Dataset
 from umbel.sdk.questions import QuestionContext, questions_of
 from umbel.tables.table import Table
@@ -253,13 +255,18 @@ def measure_trees(folder: Path, rows: int, trees: int, bins: int) -> bool:
 
 
 def measure_concordance(rows: int = 100_000) -> bool:
-    """The slowest case has no ties and no censoring."""
-    times, risks = np.random.default_rng(0).random((2, rows))
-    began = time.process_time()
-    concordance(times, np.ones(rows), risks)
-    seconds = time.process_time() - began
-    print(f"concordance of {rows:,} rows: {seconds:.2f} s (aim: below 1 s)")
-    return seconds < 1
+    """Compares the index and its variance with counting the pairs alone. The slowest case has no ties or censoring."""
+    times, risks, other = np.random.default_rng(0).random((3, rows))
+    ones = np.ones(rows)
+    calls = (
+        lambda: count_pairs(times, ones, risks, ones),
+        lambda: concordance(times, ones, risks),
+        lambda: concordance(times, ones, risks, minus=other),
+    )
+    pairs, index, difference = (min(timeit.repeat(call, timer=time.process_time, number=1)) for call in calls)
+    ratios = f"{index / pairs:.1f} times that of its pairs alone, and {difference / pairs:.1f} with minus"
+    print(f"concordance of {rows:,} rows: {index:.2f} s, {ratios} (aim: below 1 s, and 3 times)")
+    return index < 1 and difference < 3 * pairs
 
 
 def main() -> int:

@@ -13,10 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
-import numpy as np
-
 from umbel.sdk import metric_counts
-from umbel.sdk.concordance import count_pairs
 from umbel.sdk.metric_counts import CurveLabel, Label
 from umbel.sdk.metric_kinds.registry import get_kind
 from umbel.sdk.pooled import BatchTotal, Pooled
@@ -330,31 +327,24 @@ def average_precision(labels: Any, scores: Any, label: CurveLabel = None, *, mul
     return metric_counts.area("average_precision", labels, scores, label, multilabel=multilabel)
 
 
-def concordance(times: Any, events: Any, risks: Any) -> float:
+def concordance(times: Any, events: Any, risks: Any, minus: Any = None) -> float:
     """Returns Harrell's concordance index: the share of pairs in which the earlier event has the higher risk.
 
     It pools the pairs within each silo. Pairs across silos are not counted, so it can differ from the index of all rows
     together. Equal risks count half, and two events at the same time are no pair. Give all of a silo's rows at once.
+    In an evaluation job it gets a confidence interval.
 
     Args:
         times: The time of each example's event or censoring.
         events: 1 or True for an event, and 0 or False for a censored example.
         risks: The predicted risk of each example, such as a log hazard. Negate a predicted time of survival.
+        minus: A second model's risks for the same examples. The result is then the paired difference of the indices.
 
     Example:
         >>> umbel.metrics.concordance([2, 5, 7, 9], [1, 0, 1, 0], [0.9, 0.1, 0.3, 0.4])  # 3 of the 4 comparable pairs
         0.75
     """
-    name = "concordance"
-    metric_counts.require_one_column(name, times)
-    _, events = metric_counts.flat_pair(name, times, events)
-    times, risks = metric_counts.flat_pair(name, times, risks)
-    if not np.isin(events, (0, 1)).all():
-        raise metric_counts.input_error(name, "events have to be 0 or 1; the arguments are times, events and risks")
-    concordant, comparable = count_pairs(times, events, risks, np.ones(len(times)))
-    # A silo without a pair must not count toward minCohort, or the pooled value could be that of one other silo.
-    cells = (len(times), events.sum(), comparable, concordant)
-    return Pooled.of(name, dict(enumerate(map(float, cells)))) if comparable else Pooled.empty(name)
+    return metric_counts.concordance(times, events, risks, minus)
 
 
 def rmse(targets: Any, predictions: Any) -> float:

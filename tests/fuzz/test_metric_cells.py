@@ -47,7 +47,10 @@ COUNTS = st.sampled_from([1, 2, 20, 500, 2**53 - 1])
 KEYS = st.integers(-4, 8) | st.sampled_from([1024, 1025, 2**20 - 1, -(2**20), 2**31 - 1])
 CELLS = {
     **dict.fromkeys(("rmse", "r2"), st.fixed_dictionaries({0: COUNTS, 1: NUMBERS, 2: NUMBERS, 3: NUMBERS})),
-    "concordance": st.fixed_dictionaries({0: COUNTS, 1: COUNTS, 2: COUNTS, 3: COUNTS | NUMBERS}),
+    **dict.fromkeys(
+        ("concordance", "concordance:difference"),
+        st.fixed_dictionaries({0: COUNTS, 1: COUNTS, 2: COUNTS, 3: COUNTS | NUMBERS}),
+    ),
     **dict.fromkeys(
         ("stratified_auc", "stratified_auc:difference"),
         st.fixed_dictionaries({0: COUNTS, 1: COUNTS, 2: NUMBERS, 3: NUMBERS}),

@@ -12,13 +12,11 @@ from typing import Any
 from umbel.common.subgroups import Subgroups
 from umbel.privacy.counts import ACCURACY
 from umbel.sdk.metric_kinds.base import Details, MetricKind, to_float
-from umbel.sdk.metric_kinds.intervals import t_half_width, wilson
-from umbel.sdk.metric_kinds.numbers import Mean
+from umbel.sdk.metric_kinds.intervals import wilson
 from umbel.sdk.metric_kinds.registry import find_kind, get_kind
 from umbel.sdk.pooled import MEAN, Pooled
 
 UNBOUNDED = (-math.inf, math.inf)
-SUM_ROUNDING = 1e-13  # the relative error that a silo's sum of equal floats may have
 
 
 @dataclass
@@ -30,7 +28,7 @@ class MetricTotal:
         infinite: The number of silos whose value was too large for a float, which differs from NaN.
         kinds: The kinds that the silos have sent. That of a plain number is an empty string.
         cells: The sums of a pooled metric.
-        squares: The sum of a mean's squared values, or None unless every silo has sent its own.
+        squares: The sum of squares for the interval of a mean or a concordance, or None unless all silos sent it.
         variables: How many silos have split the metric by each subgroup variable.
         levels: The metric in each subgroup, by variable and level.
     """
@@ -107,10 +105,10 @@ class MetricTotal:
                 details["interval"] = [round(end, 3) + 0.0 for end in interval]
             details |= kind.figures(self.cells, min_count, at_test_silos=at_test_silos)
             if at_test_silos:
-                details |= self._compute_t_interval(kind)
+                details |= self._estimate_interval(kind, min_count)
                 if statistics := kind.statistics(self.cells, min_count):
                     details["statistics"] = statistics
-        elif at_test_silos and (isinstance(kind, Mean) or kind.interval(self.cells, min_count)):
+        elif at_test_silos and (kind.has_squares or kind.interval(self.cells, min_count)):
             details["moreValues"] = True
         return details | kind.caveats(self.cells)
 
@@ -136,16 +134,12 @@ class MetricTotal:
         # For a share of the examples, Wilson's interval is better than a mean's t interval.
         return (of_share or of_kind) if MEAN in self.kinds else (of_kind or of_share)
 
-    def _compute_t_interval(self, kind: MetricKind) -> Details:
-        """Returns a mean's interval. Its half-width is rounded, so that it does not give the exact sum of squares."""
-        if self.squares is None or self.examples < 2:
+    def _estimate_interval(self, kind: MetricKind, min_count: int) -> Details:
+        """Returns the interval of a kind that needs the sum of squares, if every silo has sent its own."""
+        if self.squares is None:
             return {}
-        deviations = to_float(self.squares - Mean.squares_of_mean(self.cells))
-        half_width = float(f"{t_half_width(self.examples, deviations):.2g}")
-        interval = [kind.value(self.cells) + sign * half_width for sign in (-1, 1)]
-        # Equal values say nothing about the uncertainty of their mean.
-        has_width = not math.isclose(interval[0], interval[1], rel_tol=SUM_ROUNDING)
-        return {"interval": interval} if has_width and all(map(math.isfinite, interval)) else {}
+        deviations = to_float(self.squares - kind.squares_of_mean(self.cells))
+        return kind.estimate_interval(self.cells, deviations, min_count)
 
 
 def accuracy_interval(name: str, value: float, examples: int) -> list[float]:
@@ -158,4 +152,4 @@ def accuracy_interval(name: str, value: float, examples: int) -> list[float]:
 def without_figures(details: Mapping[str, Any]) -> Details:
     """Returns the further statistics and the caveats among a metric's details, without its interval and counts."""
     keys = ("statistics", "labels", "omittedLabels", "clipped", "moreValues", "examplesWithValue", "fewerExamples")
-    return {key: details[key] for key in keys if key in details}
+    return {key: details[key] for key in (*keys, "noInterval") if key in details}

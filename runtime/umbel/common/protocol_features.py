@@ -54,6 +54,8 @@ SITE_WEIGHTS: Final = "site-weights"
 FIXED_WEIGHTS: Final = "fixed-weights"
 # Since 0.7.0. It may hold a device's update for the next noisy sum; see `umbel.privacy.upload_note`.
 HOLDS_UPDATES: Final = "holds-updates"
+# Since 0.10.0. In an evaluation job, it takes the variance of a concordance index, and the difference of two.
+CONCORDANCE_VARIANCE: Final = "concordance-variance"
 
 # ---- In both
 

@@ -19,7 +19,7 @@ CODE_FAULTS = {
 # An evaluation job has no other result than its metrics, so it also warns about these.
 THRESHOLDS = {
     BELOW_MIN_COHORT: "fewer than spec.privacy.minCohort silos have reported a value",
-    BELOW_MIN_EXAMPLES: "its examples, or those of one class, are fewer than spec.privacy.minExamples",
+    BELOW_MIN_EXAMPLES: "its examples, its events or the examples of one class are fewer than spec.privacy.minExamples",
     NOT_FINITE: "it is undefined or infinite on the pooled data, like the AUC of one class",
 }
 IN_NO_SILO = "no silo has a value with spec.privacy.minExamples examples, and as many of each class"

@@ -7,6 +7,7 @@ from typing import Any
 
 from umbel.report.records import Record
 from umbel.sdk.metric_kinds.histogram import TOLERANCE
+from umbel.sdk.metric_kinds.numbers import Concordance
 
 POOLED = "pooled"
 MEAN_OVER_SILOS = "mean over silos"
@@ -51,6 +52,8 @@ def describe_caveats(pooled: Mapping[str, Mapping[str, Any]], omitted: Mapping[s
             yield f"some of the examples have no value for {name}, but are included in its number of examples"
         if details.get("clipped"):
             yield f"{name} {CLIPPED}"
+        if "noInterval" in details:
+            yield f"{name} has no interval: {details['noInterval']}"
         if details.get("moreValues"):
             yield (
                 f"the values of {name} give no interval, curve or calibration, because a silo has more of them than "
@@ -71,4 +74,14 @@ def list_caveats(record: Record) -> list[str]:
         notices += (where + text for text in describe_caveats(record.external.pooled, record.external.omitted))
     for own in record.by_silo.values():  # only a job's single silo has these details
         notices += describe_caveats(own.pooled, omitted={})
+    notices += _find_missing_variances(record)
     return list(dict.fromkeys(notices))
+
+
+def _find_missing_variances(record: Record) -> Iterator[str]:
+    """Yields a notice for each concordance of an evaluation job that lacks an interval for no other reason."""
+    for results in filter(None, (record.external, *record.by_silo.values()) if record.is_of_evaluation_job else ()):
+        for name, kind in results.kinds.items():
+            has_reason = results.pooled.get(name, {}).keys() & {"noInterval", "clipped", "moreValues"}
+            if kind == Concordance.pattern and not (name in results.intervals or has_reason):
+                yield f"{name} has no interval: a silo's client or the server is older than Umbel 0.10"

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -16,12 +17,13 @@ from numpy.typing import NDArray
 from umbel.errors import UmbelError
 from umbel.sdk import confusion
 from umbel.sdk.arrays import as_array
+from umbel.sdk.concordance import estimate_concordance
 from umbel.sdk.delong import estimate_auc
 from umbel.sdk.metric_kinds import curves
 from umbel.sdk.metric_kinds.base import Floats
 from umbel.sdk.metric_kinds.histogram import bins_of
 from umbel.sdk.metric_kinds.layouts import CLASSES
-from umbel.sdk.metric_kinds.numbers import StratifiedAuc
+from umbel.sdk.metric_kinds.numbers import ConcordanceDifference, StratifiedAuc
 from umbel.sdk.metric_kinds.ratios import ClassRatio
 from umbel.sdk.metric_kinds.registry import find_kind
 from umbel.sdk.pooled import MEAN, Pooled
@@ -257,12 +259,40 @@ def _curve(name: str, labels: Any, scores: Any) -> Pooled:
     return _count_keys(name, 2 * bins_of(scores) + labels)
 
 
+def _read_minus(name: str, outcomes: Any, minus: Any) -> Floats | None:
+    """Returns the second model's predictions of a paired difference, if there are any."""
+    if minus is None:
+        return None
+    expected, found = (np.squeeze(as_numbers(name, array)).shape for array in (outcomes, minus))
+    if found != expected:
+        remedy = "give the second model's predictions for the same examples, in the same order"
+        raise input_error(name, f"minus has the shape {found}, but the other arguments have {expected}; {remedy}")
+    return flat_pair(name, outcomes, minus)[1]
+
+
+def concordance(times: Any, events: Any, risks: Any, minus: Any) -> Pooled:
+    name = "concordance"
+    kind = name if minus is None else ConcordanceDifference.pattern
+    require_one_column(name, times)
+    _, events = flat_pair(name, times, events)
+    minus = _read_minus(name, times, minus)
+    times, risks = flat_pair(name, times, risks)
+    if not np.isin(events, (0, 1)).all():
+        raise input_error(name, "events have to be 0 or 1; the arguments are times, events and risks")
+    comparable, concordant, variance = estimate_concordance(times, events, risks, minus)
+    # A silo without a pair must not count toward minCohort, or the pooled value could be that of one other silo.
+    if not comparable:
+        return Pooled.empty(kind)
+    cells = dict(enumerate(map(float, (len(times), events.sum(), comparable, concordant))))
+    # Unrounded, the variance's denominator would show each silo's pairs in the exact sum.
+    return Pooled.of(kind, cells, deviations=float(math.ceil(variance)), value=concordant / comparable)
+
+
 def stratified_auc(labels: Any, scores: Any, minus: Any) -> Pooled:
     name = "stratified_auc"
     kind = name if minus is None else f"{name}:difference"
     truth, scores = _read_binary(name, labels, scores)
-    if minus is not None:
-        _, minus = flat_pair(name, labels, minus)
+    minus = _read_minus(name, labels, minus)
     positives = int(truth.sum())
     negatives = len(truth) - positives
     if min(positives, negatives) < 2:

@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING
 
 from umbel.common.subgroups import MISSING, Subgroups
 from umbel.sdk.api import Unsuitable
+from umbel.sdk.metric_kinds.numbers import ConcordanceDifference
 from umbel.sdk.metric_kinds.registry import find_kind
-from umbel.sdk.pooled import TOO_LARGE, Pooled
+from umbel.sdk.pooled import MEAN, TOO_LARGE, Pooled
 
 if TYPE_CHECKING:  # a client starts without pydantic
     from umbel.job import FederatedJob
@@ -19,11 +20,16 @@ FIELD = "spec.results.subgroups"
 
 @dataclass(frozen=True)
 class MetricRules:
-    """The settings of a job that decide which metrics it accepts."""
+    """The settings of a job that decide which metrics it accepts.
+
+    Attributes:
+        server_has_concordance_variance: Whether the server lists that feature of the protocol.
+    """
 
     is_evaluation_job: bool = False
     has_noise: bool = False
     subgroups: Subgroups = field(default_factory=dict)
+    server_has_concordance_variance: bool = True
 
     @classmethod
     def of(cls, job: FederatedJob) -> MetricRules:
@@ -44,13 +50,18 @@ class MetricRules:
             self._check_metric(name, value, examples)
         if all(value.kind != TOO_LARGE for value in pooled.values()):
             self._check_all_variables_used(pooled)
-        if self.is_evaluation_job:
-            return metrics
-        return metrics | {name: value.without_deviations() for name, value in pooled.items()}
+        return metrics | {name: self._drop_unused_deviations(value) for name, value in pooled.items()}
+
+    def _drop_unused_deviations(self, value: Pooled) -> Pooled:
+        are_used = self.is_evaluation_job and (value.kind == MEAN or self.server_has_concordance_variance)
+        return value if are_used else value.without_deviations()
 
     def _check_metric(self, name: str, value: Pooled, examples: int) -> None:
         if self.has_noise:
             require_noise_support(name, value)
+        has_old_server = self.is_evaluation_job and not self.server_has_concordance_variance
+        if has_old_server and value.kind == ConcordanceDifference.pattern:
+            raise Unsuitable(f"metric {name}: concordance with minus needs Umbel 0.10 at the server; update the server")
         if value.subgroups and not self.is_evaluation_job:
             raise Unsuitable(
                 f"metric {name} uses by_subgroup, which is only for jobs in which every silo has role: Evaluate; "
@@ -90,6 +101,6 @@ def require_noise_support(name: str, value: Pooled) -> None:
     kind = find_kind(value.kind)
     if value.subgroups or (kind and not kind.allows_noise):
         raise Unsuitable(
-            f"metric {name}: by_subgroup, stratified_auc and multilabel=True do not work with "
+            f"metric {name}: by_subgroup, stratified_auc, minus and multilabel=True do not work with "
             "spec.privacy.differentialPrivacy; report a metric of one label, such as umbel.metrics.auc"
         )

@@ -28,7 +28,8 @@ class Pooled(float):
     Attributes:
         kind: The name of its kind.
         cells: The counts and sums that the silo sends. It is empty for a metric without values.
-        deviations: For a mean of single values, the sum of their squared deviations from it.
+        deviations: For a mean of single values, the sum of their squared deviations from it. For a concordance, the
+            variance of its concordant pairs.
         rows: The number of examples that have a value, if that is known.
         subgroups: The metric within each level that has values, by variable and level.
     """
@@ -55,7 +56,8 @@ class Pooled(float):
         metric = cls(definition.value(definition.to_sums(cells)) if value is None else value)
         metric.kind = kind
         metric.cells = cells
-        if deviations is not None and kind == MEAN and 0 <= deviations < MAX_NUMBER and abs(metric) < MAX_NUMBER:
+        is_bounded = deviations is not None and 0 <= deviations < MAX_NUMBER and abs(metric) < MAX_NUMBER
+        if definition.has_squares and is_bounded:
             metric.deviations = deviations
         return metric
 
@@ -67,7 +69,7 @@ class Pooled(float):
         return metric
 
     def without_deviations(self) -> Pooled:
-        if self.kind != MEAN:
+        if self.deviations is None and not self.subgroups:
             return self
         metric = copy.copy(self)
         metric.deviations = None
@@ -89,7 +91,9 @@ class Pooled(float):
         return message
 
     def sum_of_squares(self) -> Fraction | None:
-        return None if self.deviations is None else Fraction(self.deviations) + Mean.squares_of_mean(self.cells)
+        if self.deviations is None:
+            return None
+        return Fraction(self.deviations) + get_kind(self.kind).squares_of_mean(self.cells)
 
 
 @dataclass
@@ -116,8 +120,9 @@ class BatchTotal:
     def result(self) -> Pooled:
         metric = Pooled.empty(self.kind)
         if self.sums:
-            deviations = None if self.squares is None else to_float(self.squares - Mean.squares_of_mean(self.sums))
-            metric = Pooled.of(self.kind, get_kind(self.kind).to_cells(self.sums), deviations=deviations)
+            kind = get_kind(self.kind)
+            deviations = None if self.squares is None else to_float(self.squares - kind.squares_of_mean(self.sums))
+            metric = Pooled.of(self.kind, kind.to_cells(self.sums), deviations=deviations)
         metric.rows = self.rows or None
         metric.subgroups = {
             variable: {level: total.result() for level, total in levels.items()}

@@ -29,7 +29,7 @@ from umbel.aggregation.release import Reducer
 from umbel.aggregation.subgroup_rows import RowPlan, plan_rows
 from umbel.common.baselines import count_needed_silos, is_gain
 from umbel.sdk.metric_kinds.layouts import Integers
-from umbel.sdk.metric_kinds.registry import get_layout
+from umbel.sdk.metric_kinds.registry import find_kind, get_layout
 from umbel.sdk.pooled import MEAN, TOO_LARGE
 from umbel.secure_aggregation import census, exact
 from umbel.secure_aggregation.carries import LongNumbers
@@ -47,7 +47,7 @@ class MetricSlot:
     """The words of one metric: members, examples, clipped values, and then its cells in the layout of its kind.
 
     Attributes:
-        has_squares: Whether a mean's sum of squares follows, as one more exact number.
+        has_squares: Whether the sum of squares for its interval follows, as one more exact number.
         variable: If the slot holds a row of subgroups, the variable of its ``levels``.
     """
 
@@ -110,6 +110,13 @@ class MetricSlot:
         return not self.size or bool(words.min() >= 0 and words[SLOT_COUNTS:].any())
 
 
+def _has_room_for_squares(kind_name: str, keys: Mapping[str, pb.SiloKeys]) -> bool:
+    """A silo of 0.9.0 has room only for a mean's squares. It sends a vector even if it lacks the metric."""
+    kind = find_kind(kind_name)
+    all_are_new = all(silo_keys.concordance_variance for silo_keys in keys.values())
+    return kind_name == MEAN or bool(kind and kind.has_squares and all_are_new)
+
+
 class MetricWords:
     """The layout of one sum of metrics. The server and each silo compute the same one from the census.
 
@@ -157,7 +164,8 @@ class MetricWords:
             self._row_plans = plan_rows(
                 evaluation.subgroups, censuses, min_cohort=min_cohort, max_dropouts=max_dropouts
             )
-            self._add_squares_and_rows({name for name, tally in counted.items() if tally.has_squares}, self._row_plans)
+            with_room = (slot.name for slot in self._slots if _has_room_for_squares(slot.kind, keys))
+            self._add_squares_and_rows({name for name in with_room if counted[name].has_squares}, self._row_plans)
         self._header_length = 1 + len(DROP_REASONS) + len(self._names)
         self._gains_start = self._header_length + sum(slot.length for slot in self._slots)
         needed = count_needed_silos(min_cohort)
@@ -169,10 +177,7 @@ class MetricWords:
         self.length = self._gains_start + GAIN_LENGTH * len(self._gains)
 
     def _add_squares_and_rows(self, with_squares: Collection[str], plans: Mapping[str, RowPlan]) -> None:
-        overall = {
-            slot.name: replace(slot, has_squares=slot.kind == MEAN and slot.name in with_squares)
-            for slot in self._slots
-        }
+        overall = {slot.name: replace(slot, has_squares=slot.name in with_squares) for slot in self._slots}
         self._slots = list(overall.values())
         for variable, plan in plans.items():
             for row in plan.rows:

@@ -94,6 +94,7 @@ class SiloSum:
             metrics=metrics,
             bound=earlier_survivors,
             carries=True,
+            concordance_variance=True,
         ).SerializeToString()
         return self._identity.sign_keys(self._advertised, self._keys_statement(self._silo, self._advertised))
 

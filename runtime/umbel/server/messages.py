@@ -11,7 +11,14 @@ from umbel.algorithms.algorithm import Algorithm
 from umbel.algorithms.qfedavg import TRAINING_LOSS
 from umbel.common import job_states
 from umbel.common.baselines import name_initial_model
-from umbel.common.protocol_features import BY_SILO, ENCRYPTED_SPOOL, EVALUATION_JOB, EXAMPLE_PRIVACY, HOLDS_UPDATES
+from umbel.common.protocol_features import (
+    BY_SILO,
+    CONCORDANCE_VARIANCE,
+    ENCRYPTED_SPOOL,
+    EVALUATION_JOB,
+    EXAMPLE_PRIVACY,
+    HOLDS_UPDATES,
+)
 from umbel.core.coordinator import Coordinator
 from umbel.job import FederatedJob
 from umbel.manifest.resolve import accepts_partial_updates
@@ -96,7 +103,7 @@ def privacy_features(job: FederatedJob) -> list[str]:
     if job.spec.results.by_silo:
         announced.append(BY_SILO)
     if job.spec.only_evaluates:
-        announced.append(EVALUATION_JOB)
+        announced += (EVALUATION_JOB, CONCORDANCE_VARIANCE)
     noise = noise_of(job)
     if noise and not noise.in_silos and job.spec.pool and job.spec.rounds.mode == "Buffered":
         announced.append(HOLDS_UPDATES)

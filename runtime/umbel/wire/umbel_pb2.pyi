@@ -828,20 +828,22 @@ class SumContext(_message.Message):
     def __init__(self, kind: _Optional[_Union[SumContext.Kind, str]] = ..., job_uid: _Optional[str] = ..., epoch: _Optional[int] = ..., round: _Optional[int] = ..., attempt: _Optional[int] = ..., threshold: _Optional[int] = ..., cohort: _Optional[_Mapping[str, int]] = ..., subject: _Optional[bytes] = ..., layout: _Optional[bytes] = ..., rounds: _Optional[int] = ..., parameters: _Optional[_Mapping[str, float]] = ..., state: _Optional[_Mapping[str, float]] = ..., planned_steps: _Optional[float] = ..., reply_bound: _Optional[float] = ..., carries: bool = ..., census: bool = ...) -> None: ...
 
 class SiloKeys(_message.Message):
-    __slots__ = ("mask_key", "seal_key", "seed_digest", "metrics", "bound", "carries")
+    __slots__ = ("mask_key", "seal_key", "seed_digest", "metrics", "bound", "carries", "concordance_variance")
     MASK_KEY_FIELD_NUMBER: _ClassVar[int]
     SEAL_KEY_FIELD_NUMBER: _ClassVar[int]
     SEED_DIGEST_FIELD_NUMBER: _ClassVar[int]
     METRICS_FIELD_NUMBER: _ClassVar[int]
     BOUND_FIELD_NUMBER: _ClassVar[int]
     CARRIES_FIELD_NUMBER: _ClassVar[int]
+    CONCORDANCE_VARIANCE_FIELD_NUMBER: _ClassVar[int]
     mask_key: bytes
     seal_key: bytes
     seed_digest: bytes
     metrics: _containers.RepeatedCompositeFieldContainer[MetricShape]
     bound: _containers.RepeatedScalarFieldContainer[str]
     carries: bool
-    def __init__(self, mask_key: _Optional[bytes] = ..., seal_key: _Optional[bytes] = ..., seed_digest: _Optional[bytes] = ..., metrics: _Optional[_Iterable[_Union[MetricShape, _Mapping]]] = ..., bound: _Optional[_Iterable[str]] = ..., carries: bool = ...) -> None: ...
+    concordance_variance: bool
+    def __init__(self, mask_key: _Optional[bytes] = ..., seal_key: _Optional[bytes] = ..., seed_digest: _Optional[bytes] = ..., metrics: _Optional[_Iterable[_Union[MetricShape, _Mapping]]] = ..., bound: _Optional[_Iterable[str]] = ..., carries: bool = ..., concordance_variance: bool = ...) -> None: ...
 
 class MetricShape(_message.Message):
     __slots__ = ("name", "kind", "size")

@@ -66,13 +66,17 @@ def to_message(job: FederatedJob, examples: int, metrics: Mapping[str, float]) -
     return pb.Evaluation(num_examples=examples, metrics=reply.metrics, pooled=pooled)
 
 
-def release(silos: Sequence[tuple[int, Mapping[str, float]]], **settings: Any) -> Released:
-    """With ``masks``, the silos' vectors are added without the masks, which would cancel."""
+def release(silos: Sequence[tuple[int, Mapping[str, float]]], *, older_silos: str = "", **settings: Any) -> Released:
+    """With ``masks``, the silos' vectors are added without the masks, which would cancel.
+
+    Args:
+        older_silos: The one-letter names of those whose keys for a masked sum are of 0.9.0.
+    """
     job = make_job(len(silos), sorted({name for _, metrics in silos for name in metrics}), **settings)
     terms = JobTerms.of(job)
     received = [(count, metrics_of(to_message(job, count, metrics), terms.metrics)) for count, metrics in silos]
     recorder = Recorder(job, frozenset(), {}, 0.0)
-    unmasked = _add_vectors(terms, received) if terms.secure_aggregation else None
+    unmasked = _add_vectors(terms, received, older_silos) if terms.secure_aggregation else None
     if unmasked:
         recorder.take_unmasked(unmasked, evaluation=True)
     else:
@@ -85,7 +89,7 @@ def release(silos: Sequence[tuple[int, Mapping[str, float]]], **settings: Any) -
     return Released(stored, recorder.explain_withheld(record, values), unmasked)
 
 
-def _add_vectors(terms: JobTerms, received: Sequence[tuple[int, Mapping[str, float]]]) -> Reducer:
+def _add_vectors(terms: JobTerms, received: Sequence[tuple[int, Mapping[str, float]]], older_silos: str) -> Reducer:
     extra = EvaluationCensus(terms)
     reducers = [Reducer(terms.ranges, subgroups=with_missing(terms.subgroups)) for _ in received]
     entries = []
@@ -93,7 +97,8 @@ def _add_vectors(terms: JobTerms, received: Sequence[tuple[int, Mapping[str, flo
         reducer.add(*evaluation)
         entry = census.encode_entry(census.describe_metrics(reducer), terms.sent_metrics)
         entries.append(entry.tobytes() + extra.encode(reducer).tobytes())
-    layout = MetricWords(terms.silos, terms.sent_metrics, terms.threshold, terms.min_cohort, entries, evaluation=extra)
+    keys = {silo: pb.SiloKeys(concordance_variance=silo not in older_silos) for silo in terms.silos}
+    layout = MetricWords(keys, terms.sent_metrics, terms.threshold, terms.min_cohort, entries, evaluation=extra)
     total = Reducer(terms.ranges)
     assert layout.decode(np.sum([layout.encode(one) for one in reducers], axis=0), len(reducers), total)
     return total

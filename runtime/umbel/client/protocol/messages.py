@@ -13,6 +13,7 @@ from umbel.client.protocol.running_task import Reply, RunningTask
 from umbel.common.baselines import name_initial_model
 from umbel.common.protocol_features import (
     ALGORITHMS,
+    CONCORDANCE_VARIANCE,
     COUNTS_PARTICIPATIONS,
     ENCODED_MODELS,
     EVALUATION_JOB,
@@ -110,6 +111,7 @@ def job(welcome: pb.Welcome) -> JoinedJob:
             is_evaluation_job=EVALUATION_JOB in welcome.features and ROLE_KEY in config,
             has_noise=bool(welcome.noise_json),
             subgroups=subgroups(welcome),
+            server_has_concordance_variance=CONCORDANCE_VARIANCE in welcome.features,
         ),
         starts_from_file=welcome.initial_model not in ("", name_initial_model(None)),
     )

@@ -20,7 +20,7 @@ LEFT = 290
 RIGHT = 580
 LINE = 24
 
-DIFFERENCE = "stratified_auc:difference"
+DIFFERENCES = ("stratified_auc:difference", "concordance:difference")
 WHY_OMITTED = (
     "A value is withheld if its examples, or those of one class, are fewer than spec.privacy.minExamples. A rare class "
     "also withholds the value of the smallest other silo, because it could otherwise be found by subtraction."
@@ -49,7 +49,7 @@ def draw_forests(record: Record) -> Iterator[Figure]:
             omitted += f" {WHY_OMITTED}"
             coverage = omitted if len(rows) < listed else f"The plot omits none of the {listed} test silos."
             notes = [coverage, SILO_EXAMPLES, *_describe_heterogeneity(rows)]
-            yield _draw(rows, overall.get(name), by="silo", notes=notes, is_difference=kinds.get(name) == DIFFERENCE)
+            yield _draw(rows, overall.get(name), by="silo", notes=notes, is_difference=kinds.get(name) in DIFFERENCES)
 
 
 def _standard_error(row: Estimate) -> float:

@@ -24,6 +24,9 @@ INTERVALS_BY_KIND = {
     "stratified_auc": "The interval of the center-adjusted AUC uses DeLong's variance on the logit scale.",
     "stratified_auc:difference": "Differences between two models are paired, with DeLong's variance and a Wald "
     "interval.",
+    "concordance": "The concordance index has a Wald interval, from the silos' infinitesimal jackknife variances.",
+    "concordance:difference": "Differences between two concordance indices are paired, with the infinitesimal "
+    "jackknife variance and a Wald interval.",
     "mean": "Means over examples have t intervals, whose half-widths are rounded to two significant digits.",
 }
 INTERVALS_BY_FUNCTION = {

@@ -26,6 +26,7 @@ class MetricKind(ABC):
     Attributes:
         pattern: A regular expression for the names of this class's kinds. Its groups are the constructor's arguments.
         has_classes: Whether the value and its interval reveal how many examples a class has.
+        has_squares: Whether its interval needs a sum of squares, which silos send beside the cells in evaluation jobs.
         is_additive: Whether the sums of two batches add up to those of their union. Counts of pairs do not.
         allows_noise: Whether a job with differential privacy accepts the metric.
         omits_silos: Whether ordinary silos can lack a value, so that results always state how many do.
@@ -35,6 +36,7 @@ class MetricKind(ABC):
     pattern: ClassVar[str]
     layout: MaskedLayout
     has_classes = False
+    has_squares = False
     is_additive = True
     allows_noise = True
     omits_silos = False
@@ -67,6 +69,15 @@ class MetricKind(ABC):
     def interval(self, sums: Sums, min_count: int) -> Interval | None:
         """Returns the 95 % confidence interval, or None if there is none or it would reveal a small count."""
         return None
+
+    @classmethod
+    def squares_of_mean(cls, sums: Sums) -> Fraction:
+        """Returns what a silo adds to its squared deviations, so that those from the pooled value follow."""
+        return Fraction()
+
+    def estimate_interval(self, sums: Sums, deviations: float, min_count: int) -> Details:
+        """Returns the ``interval`` that the squared deviations give, or the reason why there is ``noInterval``."""
+        return {}
 
     def figures(self, sums: Sums, min_count: int, *, at_test_silos: bool) -> Details:
         """Returns the counts for the report's figures. None of them lies between 0 and ``min_count``."""

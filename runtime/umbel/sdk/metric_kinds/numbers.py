@@ -8,12 +8,13 @@ from abc import abstractmethod
 from fractions import Fraction
 from typing import Any, NamedTuple
 
-from umbel.sdk.metric_kinds.base import Cells, MetricKind, Sums, are_counts, to_float
-from umbel.sdk.metric_kinds.intervals import Interval, Z
+from umbel.sdk.metric_kinds.base import Cells, Details, MetricKind, Sums, are_counts, to_float
+from umbel.sdk.metric_kinds.intervals import Interval, Z, t_half_width
 from umbel.sdk.metric_kinds.layouts import MaskedLayout
 
 KEYS = range(4)
 MAX_NUMBER = 1e150  # its square is still a float
+SUM_ROUNDING = 1e-13  # the relative error that a silo's sum of equal floats may have
 
 
 def _in_order(numbers: Sums) -> list[Any]:
@@ -39,6 +40,7 @@ class Mean(FourNumbers):
     """The mean of values. Its interval needs their squares, which `Pooled` carries beside the cells."""
 
     pattern = "mean"
+    has_squares = True
 
     class Fields(NamedTuple):
         values: Fraction
@@ -71,6 +73,16 @@ class Mean(FourNumbers):
         """Returns count × mean², by which the sum of squares exceeds the sum of squared deviations."""
         fields = cls.read(sums)
         return Fraction(fields.finite_total) ** 2 / Fraction(fields.values)
+
+    def estimate_interval(self, sums: Sums, deviations: float, min_count: int) -> Details:
+        """Returns the t interval. Its half-width is rounded, so that it does not give the exact sum of squares."""
+        if self.size(sums) < 2:
+            return {}
+        half_width = float(f"{t_half_width(self.size(sums), deviations):.2g}")
+        interval = [self.value(sums) + sign * half_width for sign in (-1, 1)]
+        # Equal values say nothing about the uncertainty of their mean.
+        has_width = not math.isclose(interval[0], interval[1], rel_tol=SUM_ROUNDING)
+        return {"interval": interval} if has_width and all(map(math.isfinite, interval)) else {}
 
 
 class SquaredErrors(FourNumbers):
@@ -137,11 +149,19 @@ class R2(SquaredErrors):
 
 
 class Concordance(FourNumbers):
-    """Harrell's concordance index, over the pairs within each silo."""
+    """Harrell's concordance index, over the pairs within each silo.
+
+    A silo's squared deviations are the variance of its concordant pairs, around its own index. Deviations from the
+    pooled index would need a sum that weights each silo's concordant pairs by its size. Together with their plain sum,
+    that can be solved for one silo's index.
+    """
 
     pattern = "concordance"
     has_classes = True
+    has_squares = True
     is_additive = False
+    lowest = 0  # of the value
+    MIN_PAIRS_PER_EVENT = 2
 
     class Fields(NamedTuple):
         rows: Fraction
@@ -158,7 +178,7 @@ class Concordance(FourNumbers):
 
     def is_possible(self, sums: Sums) -> bool:
         rows, events, comparable, concordant = self.read(sums)
-        return 0 < events <= rows and 0 < comparable <= rows * events and 0 <= concordant <= comparable
+        return 0 < events <= rows and 0 < comparable <= rows * events and self.lowest <= concordant / comparable <= 1
 
     def size(self, sums: Sums) -> int:
         return int(self.read(sums).rows)
@@ -167,8 +187,36 @@ class Concordance(FourNumbers):
         fields = self.read(sums)
         return float(fields.concordant_pairs / fields.comparable_pairs)
 
+    def estimate_interval(self, sums: Sums, deviations: float, min_count: int) -> Details:
+        _, events, comparable, concordant = self.read(sums)
+        if events < (min_events := max(min_count, 2)):
+            return {"noInterval": f"there are fewer than {min_events} events"}
+        if comparable < self.MIN_PAIRS_PER_EVENT * events:
+            return {"noInterval": f"the silos have fewer than {self.MIN_PAIRS_PER_EVENT} comparable pairs per event"}
+        if deviations <= 0:
+            return {"noInterval": "all pairs of a silo have the same result, so there is no variance to estimate"}
+        value = float(concordant / comparable)
+        half_width = Z * math.sqrt(deviations) / float(comparable)
+        ends = max(self.lowest, value - half_width), min(1, value + half_width)
+        return {"interval": [round(end, 3) + 0.0 for end in ends]}
+
     def has_rare_class(self, sums: Sums, min_count: int) -> bool:
         return self.read(sums).events < min_count
+
+
+class ConcordanceDifference(Concordance):
+    """The difference between two models' indices. Its concordant pairs are those of the first less the second's."""
+
+    pattern = "concordance:difference"
+    allows_noise = False
+    omits_silos = True
+    lowest = -1
+
+    def value(self, sums: Sums) -> float:
+        return round(super().value(sums), 3) + 0.0
+
+    def is_publishable(self, sums: Sums, min_count: int) -> bool:
+        return not self.has_rare_class(sums, min_count)
 
 
 class StratifiedAuc(FourNumbers):

@@ -8,7 +8,7 @@ import re
 from umbel.sdk.metric_kinds.base import MetricKind
 from umbel.sdk.metric_kinds.curves import BinaryCurve, MultiLabelCurve, OneVsRest
 from umbel.sdk.metric_kinds.layouts import MaskedLayout
-from umbel.sdk.metric_kinds.numbers import R2, Concordance, Mean, Rmse, StratifiedAuc
+from umbel.sdk.metric_kinds.numbers import R2, Concordance, ConcordanceDifference, Mean, Rmse, StratifiedAuc
 from umbel.sdk.metric_kinds.ratios import ClassRatio, MultiLabelRatio
 
 KINDS: tuple[type[MetricKind], ...] = (
@@ -16,6 +16,7 @@ KINDS: tuple[type[MetricKind], ...] = (
     Rmse,
     R2,
     Concordance,
+    ConcordanceDifference,
     StratifiedAuc,
     ClassRatio,
     MultiLabelRatio,
