@@ -520,7 +520,7 @@ spec:
                           state:
                             description: >-
                               ApprovalPending, Denied, Approved, WaitingForTurn, Starting, Connected, Disconnected,
-                              Suspended, Ended or Unknown.
+                              Paused, Suspended, Ended or Unknown.
                             type: string
                             maxLength: 63
                           reason:

@@ -29,6 +29,8 @@ site: {}
   # policy.shareExceptions: If a job's code raises, tell its author the exception's type, file and line, but not its
   #   message. Has no effect under differential privacy. Default: false
   # policy.maxClients: How many clients run in this silo at once. Other jobs wait for their turn. Default: no limit.
+  # policy.pauseAfterSeconds: A client that has had no task for this long exits, which frees its allocation, pod or
+  #   GPU. The agent starts it again when the job has work for it. Default: clients do not pause.
   # policy.privacy.minCohort: Minimum spec.privacy.minCohort that a job must have. Default: 0
   # policy.privacy.minExamples: Minimum spec.privacy.minExamples that a job must have. Default: 0
   # policy.privacy.allowRulesOnSum: Allow analyses with rulesApplyTo: Sum. The silo then contributes even fewer rows

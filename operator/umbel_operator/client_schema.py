@@ -46,10 +46,12 @@ TERMS_CHARACTERS = 262_144
 SUBMITTER_CHARACTERS = 512
 PURPOSE_CHARACTERS = 1000
 CONTACT_CHARACTERS = 200
+PAUSE_CHARACTERS = 63
 NOT_ENOUGH = ": not enough "  # in a message, before the names of resources
 SNAPSHOT_RUNS = "the silo takes a snapshot of its data"  # the message of Ready, whose reason then is Starting
 # A message of the reason Denied. Hubs up to 0.8.0 would take a new reason for a refusal by the site file.
 EARLIER_VERSION_DENIED = "the silo's administrator denied an earlier version, and has not lifted that denial"
+PAUSED = "Paused"  # reason of Ready: the idle client has exited, and waits for the hub to wake it
 EARLIER_DEADLINE = "EarlierDeadline"  # reason of Accepted: the client runs, but a longer deadline is not allowed yet
 REASON = r"^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$"
 SERVER = r"^(?:grpcs|https)://([A-Za-z0-9]([-A-Za-z0-9.]*[A-Za-z0-9])?|\[[0-9A-Fa-f:.]+\])(:[0-9]{1,5})?$"
@@ -182,6 +184,17 @@ class ServerModel(HubModel):
     name: DnsName = Field(description="The DNS name in the server's certificate. It does not depend on the address.")
 
 
+class PausingModel(HubModel):
+    """How the hub wakes the silo's client after a pause."""
+
+    wake: str = Field(
+        default="",
+        strict=True,
+        max_length=PAUSE_CHARACTERS,
+        description="A copy of status.pause, made when the job has work for the client. The agent then starts it.",
+    )
+
+
 class SpecModel(HubModel):
     """The spec of a FederatedClient: what the hub asks the silo to do."""
 
@@ -244,6 +257,10 @@ class SpecModel(HubModel):
     server: ServerModel | None = Field(
         default=None, description="Where the job's server is. Absent until it can be reached."
     )
+    pausing: PausingModel | None = Field(
+        default=None,
+        description="Set if the silo pauses idle clients. Without it, the agent restarts a paused client at once.",
+    )
     authorities: Pem = Field(default="", description="The certificates that the silo has to trust, in PEM.")
     certificate: Pem = Field(
         default="", description="The silo's certificate and its chain in PEM, signed from status.certificateRequest."
@@ -305,6 +322,9 @@ class StatusModel(HubModel):
     failure: FailureModel | None = Field(
         default=None, description="Set if the client has given up, or was killed for its memory."
     )
+    pause: str = Field(
+        default="", max_length=PAUSE_CHARACTERS, description="The ID of the client's pause, until it runs again."
+    )
 
 
 class ClientModel(HubModel):
@@ -357,8 +377,9 @@ def status_of(obj: Mapping[str, Any]) -> dict[str, Any]:
     failure = Failure.read(reported.get("failure"))
     if failure:
         status["failure"] = failure.as_json()
-    if isinstance(reported.get("certificateRequest"), str):
-        status["certificateRequest"] = reported["certificateRequest"]
+    for name in ("certificateRequest", "pause"):
+        if isinstance(reported.get(name), str):
+            status[name] = reported[name]
     if _is_whole(reported.get("observedGeneration")):
         status["observedGeneration"] = reported["observedGeneration"]
     return status

@@ -73,13 +73,13 @@ class Admin:
     async def status(self, address: str, job: str, namespace: str) -> dict[str, Any]:
         """Returns the fields of ``/status`` that a reconcile reads, and the server's countdowns.
 
-        The request also asks the server not to exit after the job's end, because its pod would start it again. An
-        earlier version of the server ignores that.
+        The request also asks the server not to exit after the job's end, because its pod would start it again. And
+        it announces that this operator wakes paused silos. An earlier version of the server ignores both.
 
         Args:
             address: The admin port, as host:port.
         """
-        status = await self._call("GET", address, "/status?stay=true", job, namespace)
+        status = await self._call("GET", address, "/status?stay=true&wakes=true", job, namespace)
         return {name: status[name] for name in (*READ, *COUNTDOWNS) if name in status}
 
     async def send(self, address: str, job: str, namespace: str, instructions: ServerInstructions) -> None:

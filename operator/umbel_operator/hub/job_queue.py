@@ -41,6 +41,8 @@ class Request:
     gated: frozenset[str] = frozenset()  # the Kubernetes silos in which its client is queued
     running: frozenset[str] = frozenset()  # the Kubernetes silos in which its client runs
     in_slurm_queue: frozenset[str] = frozenset()  # silos where its client is queued in Slurm, and takes no client slot
+    pausing: frozenset[str] = frozenset()  # silos in which a pause frees room that another job could take
+    paused: frozenset[str] = frozenset()  # those of them whose client is paused, or is being woken
 
 
 @dataclass(frozen=True)
@@ -65,7 +67,7 @@ class Turn:
     @cached_property
     def competes(self) -> bool:
         """Whether the job needs anything that may be scarce. Most jobs without devices do not."""
-        return bool(self.lacked or self.request.gated) or any(self.request.needs.values())
+        return bool(self.lacked or self.request.gated or self.request.pausing) or any(self.request.needs.values())
 
     def runs_in(self, silo: str) -> bool:
         """Whether the job's client is to run in this silo."""

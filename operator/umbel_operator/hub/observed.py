@@ -38,6 +38,7 @@ class SiloState:
     has_pods: bool = True  # whether its clients run in Kubernetes
     uses_slurm: bool = False
     max_clients: int | None = None  # how many clients it runs at once, if its site file limits that
+    pauses: bool = False  # whether its site file lets idle clients pause
 
     def admits(self, namespace: str) -> bool:
         return not self.allowed_namespaces or namespace in self.allowed_namespaces

@@ -77,7 +77,6 @@ QUEUED: Final = frozenset({"Queued", "PendingTimeout", "NodesUnavailable", "Part
 REQUEUING: Final = frozenset({"Preempted", "NodeFailed", "TimeLimit", "Stopped", "Ending", "Submitting", "QueueFull"})
 # Reasons that an agent gives while it starts a client, with or without a queue.
 LAUNCHING: Final = frozenset({"Pending", "Starting"})
-PAUSED: Final = "Paused"  # an agent's reason, while its client has exited for lack of work
 
 VOLUME_DELETED: Final = "VolumeDeleted"
 PROGRESS_LOST: Final = "ProgressLost"  # used only in Events

@@ -48,6 +48,7 @@ WAITS: Final = {
         ("NoReport", "WaitingForCertificate", "WaitingForServer", "Pending", "Submitting", "Starting"),
         Cause("the client in {} is being started", WAIT),
     ),
+    "Paused": Cause("the client in {} is paused until the job has work for it", WAIT),
     TAKING_SNAPSHOT: Cause("the database query of {} is running", WAIT),
     **dict.fromkeys(("Queued", "QueueFull"), Cause("the client in {} waits in the site's queue", WAIT)),
     **dict.fromkeys(

@@ -35,6 +35,7 @@ STATES: Final = (
     STARTING,
     CONNECTED,
     DISCONNECTED,
+    PAUSED,
     SUSPENDED,
     ENDED,
     UNKNOWN,

@@ -252,6 +252,16 @@ spec:
                     type: string
                     maxLength: 253
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+              pausing:
+                description: Set if the silo pauses idle clients. Without it, the agent restarts a paused
+                  client at once.
+                type: object
+                properties:
+                  wake:
+                    description: A copy of status.pause, made when the job has work for the client. The
+                      agent then starts it.
+                    type: string
+                    maxLength: 63
               authorities:
                 description: The certificates that the silo has to trust, in PEM.
                 type: string
@@ -339,3 +349,7 @@ spec:
                       message.
                     type: string
                     maxLength: 200
+              pause:
+                description: The ID of the client's pause, until it runs again.
+                type: string
+                maxLength: 63

@@ -4340,7 +4340,7 @@ spec:
                           maxLength: 253
                         state:
                           description: ApprovalPending, Denied, Approved, WaitingForTurn, Starting, Connected,
-                            Disconnected, Suspended, Ended or Unknown.
+                            Disconnected, Paused, Suspended, Ended or Unknown.
                           type: string
                           maxLength: 63
                         reason:

@@ -10,6 +10,7 @@ from umbel.common.continuing import JOB_VARIABLE, STATE_VARIABLE
 from umbel.common.failure import SHARE_VARIABLE
 from umbel.common.job_code import COMPARE_VARIABLE
 from umbel.common.kept_files import KEEP_VARIABLE
+from umbel.common.pausing import PAUSE_VARIABLE
 from umbel_operator.agent.decisions import terms as job_terms
 from umbel_operator.agent.decisions.resources import effective
 from umbel_operator.agent.settings.site import SiteFile
@@ -35,6 +36,8 @@ def of_job(client: FederatedClient, site: SiteFile) -> dict[str, str]:
             variables["UMBEL_ALLOW_OLD_ENCODING"] = "1"
     if shares_exceptions(client, site):
         variables[SHARE_VARIABLE] = "1"
+    if site.policy.pause_after_seconds is not None:
+        variables[PAUSE_VARIABLE] = str(site.policy.pause_after_seconds)
     return variables
 
 

@@ -7,6 +7,7 @@ import re
 from dataclasses import dataclass
 from typing import Any
 
+from umbel.common.pausing import PAUSED_KEY
 from umbel_operator.agent.decisions import terms as job_terms
 from umbel_operator.agent.values.federatedclient import FederatedClient
 from umbel_operator.agent.values.plan import Clocks
@@ -86,6 +87,11 @@ def code_failed(message: str) -> bool:
     """Whether a client's last message says that the user's code has failed. Earlier versions do not report that."""
     content = _parse_message(message)
     return content.get("codeFailed") is True and content.get("final") is None
+
+
+def says_paused(message: str) -> bool:
+    """Whether a client's last message says that it has paused."""
+    return _parse_message(message).get(PAUSED_KEY) is True
 
 
 def rounds_sent(message: str) -> str | None:

@@ -7,7 +7,8 @@ once, here, and a backend only says how each is done (`ManagedClient`). The modu
 1. The agent makes a key in the silo, and sends the hub a certificate request for it.
 2. It checks the certificate that the hub has signed, and stores it beside the key.
 3. It starts the client once the job's server can be reached. If its dataset is a database, it first takes a snapshot.
-4. It stops the client when the job is suspended or has ended. After the end, the client first gets time to store the
+4. If the client pauses, it starts the client again when the hub wakes it (`pausing.py`).
+5. It stops the client when the job is suspended or has ended. After the end, the client first gets time to store the
    final model (`lifecycle.py`).
 
 It promises:
@@ -30,6 +31,7 @@ from typing import Any
 
 from umbel.common.failure import DATA, MEMORY, Failure
 from umbel_operator.agent.decisions.lifecycle import FINISHED, ClientStage, client_stage
+from umbel_operator.agent.decisions.pausing import diagnose_pause, pause_to_report, stays_paused
 from umbel_operator.agent.decisions.policy import Decision
 from umbel_operator.agent.decisions.time_limit import EarlierDeadline
 from umbel_operator.agent.values import identity
@@ -98,7 +100,8 @@ def reconcile(
             managed.make_state(draft)
             return ClientPlan(tuple(draft.actions), None, GOING_SECONDS / 10)
         request = identity.request(key, request, client.certificate, clocks.now)
-    stage = client_stage(client, managed.final_round, clocks, runs=managed.runs, code_failed=managed.code_failed)
+    is_active = managed.runs and not managed.pause
+    stage = client_stage(client, managed.final_round, clocks, runs=is_active, code_failed=managed.code_failed)
     lacks_grant = client.terms and not privacy
     if lacks_grant or not has_place:
         stage = replace(stage, runs=False)
@@ -121,6 +124,7 @@ def reconcile(
         final_round=stage.final_round,
         now=clocks.now,
         failure=failure,
+        pause=pause_to_report(client, managed.pause, ready),
     )
     return ClientPlan(tuple(draft.actions), status, draft.again)
 
@@ -229,7 +233,10 @@ def _start_or_stop(
     without_snapshot = _diagnose_snapshot(managed.snapshot_state)
     # A client that runs goes on although its next certificate is bad. None is started without a good one.
     is_wanted = stage.runs and (managed.runs or fault is None) and without_snapshot is None
-    managed.run(is_wanted, draft)
+    if is_wanted and stays_paused(client, managed.pause):
+        managed.keep_paused(draft)
+    else:
+        managed.run(is_wanted, draft)
     if client.desired == "Finished" and not is_wanted:
         managed.remove_snapshots(draft)
     elif client.desired == "Running" and stage.runs:
@@ -246,7 +253,7 @@ def _start_or_stop(
         waiting = _waiting_condition(client, fault)
         if waiting:
             return Diagnosis(waiting)
-    diagnosis = managed.diagnose(clocks)
+    diagnosis = diagnose_pause(client, managed.pause) if managed.pause else managed.diagnose(clocks)
     draft.recheck_in(diagnosis.again)
     return diagnosis
 
@@ -307,6 +314,7 @@ def _status_if_changed(
     final_round: int | None,
     now: float,
     failure: Failure | None = None,
+    pause: str = "",
 ) -> Object | None:
     """Returns None if the hub has this status already."""
     status: Object = {
@@ -315,6 +323,8 @@ def _status_if_changed(
     }
     if request:
         status["certificateRequest"] = request
+    if pause:
+        status["pause"] = pause
     if final_round is not None:
         status["finalModel"] = {"round": final_round}
     # The CRD of a hub older than 0.4 drops the failure, which is no reason to write it again and again.

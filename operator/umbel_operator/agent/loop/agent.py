@@ -263,6 +263,7 @@ class Agent:
                 now=time.time(),
                 seen=lease_version,
                 max_clients=context.site.policy.max_clients,
+                pauses=context.site.policy.pause_after_seconds is not None,
             )
             try:
                 stored = await context.hub.apply(lease, manager=AGENT_MANAGER)

@@ -32,6 +32,7 @@ def lease(
     now: float,
     seen: str = "",
     max_clients: int | None = None,
+    pauses: bool = False,
 ) -> dict[str, Any]:
     """Returns the Lease object for one heartbeat.
 
@@ -42,6 +43,8 @@ def lease(
     report: dict[str, Any] = {"version": version, "backend": backend, "datasets": sorted(datasets)[:MAX_DATASET_NAMES]}
     if max_clients is not None:
         report["maxClients"] = max_clients
+    if pauses:
+        report["pauses"] = True
     moment = datetime.datetime.fromtimestamp(now, datetime.UTC)
     return {
         "apiVersion": "coordination.k8s.io/v1",

@@ -16,7 +16,7 @@ STATES = ("Running", "Waiting", "Suspended", "Finished", "Failing", "NotAccepted
 KINDS = ("FederatedClient", "Hub")
 REASONS = ("Hub", "Silo", "Program")
 # Reasons why a client does not run that need no action.
-WAITING = {"", "Pending", "WaitingForCertificate", "WaitingForServer", "WaitingForTurn"}
+WAITING = {"", "Pending", "WaitingForCertificate", "WaitingForServer", "WaitingForTurn", "Paused"}
 WAITING |= {"Submitting", "Queued", "Starting", "Preempted", "TimeLimit", "Stopped", "Ending"}
 AWAITING_APPROVAL = (policy.APPROVAL_PENDING, policy.APPROVAL_OUTDATED)
 REFUSALS = tuple(reason for reason in policy.WORDS if reason not in (policy.ALLOWED, *AWAITING_APPROVAL))

@@ -12,7 +12,18 @@ from umbel.client.eligibility.rules import Rules
 from umbel.manifest import document
 from umbel.manifest.errors import Fault, JobError, kind
 from umbel.manifest.fields.kubernetes import SILO_MEMORY, SILO_VOLUME, ResourceList, Resources
-from umbel.manifest.fields.scalars import DnsName, Flag, Integer, LabelKey, LabelValue, Part, Quantity, SiloName, Text
+from umbel.manifest.fields.scalars import (
+    DnsName,
+    Flag,
+    Integer,
+    LabelKey,
+    LabelValue,
+    Part,
+    Quantity,
+    Real,
+    SiloName,
+    Text,
+)
 from umbel.manifest.pydantic_errors import faults_of
 from umbel.manifest.yaml_io import Loader
 from umbel_operator.agent.settings.container import ContainerSettings
@@ -81,6 +92,12 @@ class Policy(Part):
         default=None,
         ge=1,
         description="How many clients run in this silo at once. Other jobs wait for their turn. Default: no limit.",
+    )
+    pause_after_seconds: Real | None = Field(
+        default=None,
+        gt=0,
+        description="A client that has had no task for this long exits, which frees its allocation, pod or GPU. The "
+        "agent starts it again when the job has work for it. Default: clients do not pause.",
     )
     privacy: PrivacyMinimum = Field(
         default_factory=PrivacyMinimum, description="The minimum privacy settings that a job must have."

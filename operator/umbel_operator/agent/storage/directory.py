@@ -36,7 +36,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from umbel.client.reporting.sent_rounds import SO_FAR
-from umbel.common import failure, files
+from umbel.common import failure, files, pausing
 from umbel.errors import UmbelError
 from umbel_operator.agent.snapshots.on_disk import observe_snapshot
 from umbel_operator.agent.values.client_records import ClientStart, Owner
@@ -92,6 +92,7 @@ class ClientFolder:
     state_id: str = ""
     sent_so_far: str = ""  # the client's message about the rounds in which it has sent an update
     gave_up: str = ""  # its message about why it cannot take part
+    paused_start: str = ""  # the token of its last start that has ended with a pause
     snapshot: SnapshotState | None = None
 
     @property
@@ -308,6 +309,7 @@ def _read_folder(folder: Path) -> ClientFolder | None:
         state_id=(_read_untrusted(folder / STATE_ID) or "")[:16],
         sent_so_far=_read_untrusted(folder / STATE / SO_FAR) or "",
         gave_up=_read_untrusted(folder / STATE / failure.FILE) or "",
+        paused_start=_read_untrusted(folder / STATE / pausing.FILE) or "",
         snapshot=observe_snapshot(folder),
     )
 

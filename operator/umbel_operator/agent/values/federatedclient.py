@@ -72,6 +72,7 @@ class FederatedClient:
     individual_release: bool = False  # the job's spec.privacy.allowIndividualRelease
     waiting: str = ""  # what the job waits for: "Approval" or "Turn"
     keep_files: bool = False  # the job's spec.app.keepFiles
+    wake: str | None = None  # the last pause that the hub has ended; None if the hub does not wake this client
 
     def condition(self, type_: str) -> Mapping[str, Any]:
         return find(self.status.get("conditions"), type_)
@@ -133,4 +134,5 @@ def read(obj: Mapping[str, Any], algorithms: Iterable[str] = ()) -> FederatedCli
         contact=spec.contact,
         individual_release=spec.privacy.allow_individual_release,
         waiting=spec.waiting,
+        wake=spec.pausing.wake if spec.pausing is not None else None,
     )

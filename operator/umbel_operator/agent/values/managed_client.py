@@ -92,7 +92,12 @@ class ManagedClient(Protocol):
 
     @property
     def runs(self) -> bool:
-        """Whether a client was started that may still bring the final model."""
+        """Whether a client was started that may still bring the final model. That includes a paused one."""
+        ...
+
+    @property
+    def pause(self) -> str:
+        """An ID that differs for each pause, if the client has paused and was not started again; otherwise ""."""
         ...
 
     @property
@@ -157,7 +162,11 @@ class ManagedClient(Protocol):
         ...
 
     def run(self, wanted: bool, draft: Draft) -> None:
-        """Starts, updates or stops the client. Its secrets stay."""
+        """Starts, updates or stops the client, which also ends its pause. Its secrets stay."""
+        ...
+
+    def keep_paused(self, draft: Draft) -> None:
+        """Frees whatever a paused client still holds. Its `pause` stays."""
         ...
 
     def stop(self, draft: Draft) -> None:

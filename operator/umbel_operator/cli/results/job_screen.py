@@ -180,7 +180,8 @@ def choose_advice(job: Object) -> str:
     if message.startswith(reasons.TOO_MANY_REFUSALS):
         return _advise_on_silos([row for row in _read_present_rows(job) if row.state == silo_rows.DENIED])
     if state == reasons.WAITING_FOR_SILOS:
-        return _advise_on_silos([row for row in _read_present_rows(job) if row.state != silo_rows.CONNECTED])
+        present = (silo_rows.CONNECTED, silo_rows.PAUSED)
+        return _advise_on_silos([row for row in _read_present_rows(job) if row.state not in present])
     if state == reasons.TRAINING and message:  # which it has only while a silo is absent
         rows = list(_read_present_rows(job))
         disconnected = [row for row in rows if row.state == silo_rows.DISCONNECTED]

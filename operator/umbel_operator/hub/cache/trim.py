@@ -28,8 +28,8 @@ FIELDS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
     "ConfigMap": {"data": ("job.json",)},
     "Secret": {"data": ("tls.crt", "tls.key", "ca.crt")},
     "FederatedClient": {
-        "spec": ("silo", "certificate"),
-        "status": ("certificateRequest", "conditions", "failure", "finalModel"),
+        "spec": ("silo", "certificate", "pausing"),
+        "status": ("certificateRequest", "conditions", "failure", "finalModel", "pause"),
     },
 }
 

@@ -105,5 +105,5 @@ def _seen_by_others(turn: Turn | None) -> object:
     if turn is None:
         return None
     request = turn.request
-    of_request = request.needs, request.lacks, request.trains, request.gated, request.running
+    of_request = request.needs, request.lacks, request.trains, request.gated, request.running, request.paused
     return turn.stage, turn.rank, turn.lacked, turn.busy, of_request

@@ -17,6 +17,7 @@ from umbel_operator.client_schema import (
     AppModel,
     EarlierJobModel,
     JobModel,
+    PausingModel,
     PrivacyModel,
     ResourcesModel,
     ServerModel,
@@ -42,12 +43,14 @@ def federated_client(
     preflight: bool = False,
     continues: Mapping[str, str] | None = None,
     annotations: Mapping[str, str] | None = None,
+    wake: str | None = None,
 ) -> Object:
     """Builds the FederatedClient for one silo of a job.
 
     Args:
         inside: The address at which the entrance reaches the job's server.
         annotations: The FederatedJob's annotations.
+        wake: The last pause that is to end, or None if the silo does not pause its clients.
     """
     given = annotations or {}
     # The models do not validate here. The API server does, and its refusal is reported for this silo alone.
@@ -73,6 +76,7 @@ def federated_client(
             purpose=_shortened(given.get(names.PURPOSE, ""), PURPOSE_CHARACTERS),
             contact=_shortened(given.get(names.CONTACT, ""), CONTACT_CHARACTERS),
             server=server,
+            pausing=PausingModel.model_construct(wake=wake) if wake is not None else None,
             certificate=certificate,
         ),
     )

@@ -177,10 +177,11 @@ def _request(obj: Object, job: FederatedJob, silos: list[SiloStatus], observed: 
     members = {silo.participant.name: silo for silo in silos if silo.member}
     sites = {name: observed.silos[name] for name in members}
     needs = {name: _needs(silo.participant, sites[name]) for name, silo in members.items()}
+    pausing = frozenset(name for name, silo in members.items() if _frees_room(silo.participant, sites[name]))
     counted = counting(job, members.values())
     ready = sum(silo.ready for silo in counted)
-    returning = queued_silos(counted) | requeuing_silos(counted, observed)
-    paused = sum(silo.reason == reasons.PAUSED for silo in counted)
+    not_ready = [silo for silo in counted if not silo.ready]
+    returning = queued_silos(not_ready) | requeuing_silos(not_ready, observed)
     coming = sum(silo.reason in ON_ITS_WAY for silo in counted)
     trains = _trains(obj, observed)
     waits_for_queue = _round_waits_for_queue(obj, observed)
@@ -199,12 +200,14 @@ def _request(obj: Object, job: FederatedJob, silos: list[SiloStatus], observed: 
         admitted=_was_admitted(obj, observed),
         begun=bool((status.get("round") or {}).get("number")),
         trains=trains,
-        queued=waits_for_queue or ready < quorum <= ready + paused + len(returning),
+        queued=waits_for_queue or ready < quorum <= ready + len(returning),
         loading=ready + coming >= quorum,
         patience=patience_seconds(job.spec.rounds.timeout_seconds, is_pool=job.spec.pool is not None),
         gated=gated,
-        running=frozenset(name for name in with_pods if gated and members[name].ready),
+        running=frozenset(name for name in with_pods if gated and members[name].ready and not members[name].pause),
         in_slurm_queue=frozenset(name for name in in_queue - with_pods if sites[name].max_clients is None),
+        pausing=pausing,
+        paused=frozenset(name for name in pausing if members[name].pause),
     )
 
 
@@ -245,10 +248,20 @@ def _needs(participant: Participant, site: SiloState) -> frozenset[str]:
 
     Only in Kubernetes does a client hold devices while it waits for others. Slurm has a queue of its own.
     """
-    amounts = {**participant.resources.requests, **participant.resources.limits} if site.has_pods else {}
-    devices = {name for name, amount in amounts.items() if "/" in name and str(amount) != "0"}
+    devices = _devices(participant) if site.has_pods else set()
     places = {CLIENT_SLOT} if site.max_clients is not None else set()
-    return frozenset({name for name in devices if not name.startswith("umbel.dev/")} | places)
+    return frozenset(devices | places)
+
+
+def _devices(participant: Participant) -> set[str]:
+    amounts = {**participant.resources.requests, **participant.resources.limits}
+    devices = {name for name, amount in amounts.items() if "/" in name and str(amount) != "0"}
+    return {name for name in devices if not name.startswith("umbel.dev/")}
+
+
+def _frees_room(participant: Participant, site: SiloState) -> bool:
+    """Whether the client's pause frees room that only the hub can keep for it: a pod's, or a machine's GPU."""
+    return site.pauses and not site.uses_slurm and (site.has_pods or bool(_devices(participant)))
 
 
 def _lacks(reported: tuple[str, ...], needs: frozenset[str]) -> frozenset[str]:

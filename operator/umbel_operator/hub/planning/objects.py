@@ -21,6 +21,7 @@ from umbel_operator.hub.planning.plan import Action, Apply, Delete, Orphan, Reco
 from umbel_operator.hub.planning.server_pod import NODE_LOST_SECONDS
 from umbel_operator.hub.planning.timeouts import job_for_config_map
 from umbel_operator.hub.planning.view import JobView
+from umbel_operator.hub.planning.waking import pause_to_wake
 from umbel_operator.hub.settings import ServerSettings
 
 COLLECTION_SECONDS = 20.0  # how long a new job waits for the garbage collector to delete the objects of an earlier one
@@ -174,6 +175,7 @@ def _clients(view: JobView) -> Iterator[Object]:
             preflight=_puts_off_debits(view),
             continues=earlier_job.recorded(view.obj),
             annotations=view.obj["metadata"].get("annotations"),
+            wake=pause_to_wake(view, silo),
         )
 
 

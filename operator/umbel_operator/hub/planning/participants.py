@@ -32,6 +32,7 @@ class SiloStatus:
         failure: The failure that the agent reports.
         has_model: Whether the silo has stored the final model.
         has_earlier_deadline: Whether the silo has yet to allow the job's longer activeDeadlineSeconds.
+        pause: The ID of the client's pause, until the client runs again.
     """
 
     participant: Participant
@@ -44,6 +45,7 @@ class SiloStatus:
     failure: Failure | None = None
     has_model: bool = False
     has_earlier_deadline: bool = False
+    pause: str = ""
 
     def __str__(self) -> str:
         return f"{self.participant.name}: {self.reason}" + (f" ({self.message})" if self.message else "")
@@ -126,6 +128,8 @@ def _silo_status(
         )
     ready = find(_conditions(client), "Ready")
     accepted = find(_conditions(client), "Accepted")
+    report = (client or {}).get("status") or {}
+    pause = report.get("pause", "")
     if accepted.get("status") == "False":
         reason = reasons.DENIED_EARLIER if accepted.get("message") == EARLIER_VERSION_DENIED else accepted["reason"]
         is_ready = False
@@ -140,9 +144,8 @@ def _silo_status(
         is_ready = False
     else:
         reason = ready.get("reason") or reasons.NO_REPORT
-        is_ready = ready.get("status") == "True"
+        is_ready = ready.get("status") == "True" or (bool(pause) and reason not in reasons.QUEUED)
     lacks = (CLIENT_SLOT,) if ready.get("reason") == reasons.WAITING_FOR_TURN else lacking_resources(ready)
-    report = (client or {}).get("status") or {}
     # A silo whose client is not ready, or whose agent is silent, stays a member, because its client may still train.
     member = accepted.get("status") != "False"
     known = ready.get("status") != "Unknown"
@@ -157,6 +160,7 @@ def _silo_status(
         failure=Failure.read(report.get("failure")),
         has_model="finalModel" in report,
         has_earlier_deadline=accepted.get("reason") == EARLIER_DEADLINE,
+        pause=pause,
     )
 
 

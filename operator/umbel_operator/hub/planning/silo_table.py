@@ -12,6 +12,7 @@ from typing import Any
 
 from umbel.common import failure, silo_causes, silo_rows
 from umbel.common.silo_rows import SiloRow
+from umbel_operator.client_schema import PAUSED
 from umbel_operator.conditions import Condition, find
 from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import Object
@@ -22,8 +23,8 @@ from umbel_operator.hub.planning.view import JobView
 REASON_CHARACTERS = 63
 RECOVERED = "Recovered"
 UNREPORTED = (reasons.NO_SUCH_SILO, reasons.NEVER_SEEN, reasons.AGENT_SILENT, reasons.NOT_CREATED)
-SELF_EVIDENT = (*BEFORE_PLACEMENT, "Running", "Finished", "ApprovalPending", "Denied", "WaitingForTurn")
-SESSION_STATES = (silo_rows.STARTING, silo_rows.CONNECTED, silo_rows.DISCONNECTED)
+SELF_EVIDENT = (*BEFORE_PLACEMENT, "Running", PAUSED, "Finished", "ApprovalPending", "Denied", "WaitingForTurn")
+SESSION_STATES = (silo_rows.STARTING, silo_rows.CONNECTED, silo_rows.DISCONNECTED, silo_rows.PAUSED)
 FAILURE_REASONS = {
     failure.CODE: "CodeFailed",
     failure.MEMORY: "OutOfMemory",
@@ -60,12 +61,14 @@ def _lacks_gpu(view: JobView, silo: SiloStatus, earlier_row: Object) -> bool:
 
 
 def with_connected_as_ready(silos: Iterable[SiloStatus], table: Iterable[Object]) -> list[SiloStatus]:
-    """An agent may report a client as starting when it already trains. The server knows better."""
+    """An agent may report a client as starting when it already trains. The server knows better. And a client
+    that waits in a queue after a pause is no reason for a warning."""
     connected = {row["name"] for row in table if row["state"] == silo_rows.CONNECTED}
 
     def is_reported_late(silo: SiloStatus) -> bool:
         return silo.participant.name in connected and silo.reason in BEFORE_PLACEMENT
 
+    silos = (replace(silo, ready=True) if silo.pause and silo.reason == "Queued" else silo for silo in silos)
     return [replace(silo, ready=True, reason="Running") if is_reported_late(silo) else silo for silo in silos]
 
 
@@ -144,6 +147,8 @@ def _state(view: JobView, silo: SiloStatus, server_row: SiloRow) -> str:
         return silo_rows.ENDED
     if view.stage.clients == "Suspended":
         return silo_rows.APPROVED
+    if silo.pause and server_row.state == silo_rows.DISCONNECTED:
+        return silo_rows.STARTING  # it is being woken
     return server_row.state if silo.ready or server_row.state != silo_rows.UNKNOWN else silo_rows.STARTING
 
 

@@ -9,7 +9,7 @@ from typing import Any
 
 from umbel.common import job_states
 from umbel.common.silo_causes import TAKING_SNAPSHOT
-from umbel.common.silo_rows import CONNECTED, DISCONNECTED, NONE, read_all
+from umbel.common.silo_rows import CONNECTED, DISCONNECTED, NONE, PAUSED, read_all
 from umbel.job import FederatedJob, Pool
 from umbel.manifest.checks.risks import CONDITION as SETTINGS_AT_RISK
 from umbel.manifest.checks.risks import risks
@@ -276,7 +276,7 @@ def _conditions(view: JobView, pod: PodState, waiting: str, before: Object) -> I
 def _reachability(view: JobView) -> str:
     """Returns a hint for a job that waits although enough clients run. A client is Ready before it has connected."""
     job = view.job
-    ready = sum(silo.ready for silo in counting(job, view.silos))
+    ready = sum(silo.ready and not silo.pause for silo in counting(job, view.silos))
     connected = sum(row.state == CONNECTED for row in read_all(view.observed.server.status))
     if view.settings.entrance or not connected < needed(view.obj, job, view.observed) <= ready:
         return ""
@@ -335,7 +335,9 @@ def _progressing(view: JobView, pod: PodState, waiting: str) -> Condition:
 def _describe_absence(view: JobView, answer: Mapping[str, Any]) -> str:
     """Says why the rounds of a job that has had its quorum may stand still; "" while no member is missing."""
     members = view.members
-    states = [row.state for row in read_all(answer) if row.name in members]
+    waking = {silo.participant.name for silo in view.silos if silo.pause and silo.ready}
+    paused = waking | {row.name for row in read_all(answer) if row.state == PAUSED}
+    states = [row.state for row in read_all(answer) if row.name in members and row.name not in paused]
     if answer["phase"] == job_states.GATHERING and any(state != CONNECTED for state in states):
         return f"the next round is held back: {answer['message']}"
     absent = states.count(DISCONNECTED)
@@ -343,7 +345,7 @@ def _describe_absence(view: JobView, answer: Mapping[str, Any]) -> str:
         return ""
     are = "is" if absent == 1 else "are"
     counted = {silo.participant.name for silo in counting(view.job, view.silos) if silo.member}
-    connected = sum(row.state == CONNECTED and row.name in counted for row in read_all(answer))
+    connected = sum((row.state == CONNECTED or row.name in paused) and row.name in counted for row in read_all(answer))
     quorum = needed(view.obj, view.job, view.observed)
     if view.job.spec.app.program is not None:
         outlook = "a sum needs all of them"

@@ -41,7 +41,7 @@ def next_turn(request: Request, queue: JobQueue, now: float) -> Turn:
 
 def _before_admission(turn: Turn, queue: JobQueue, now: float) -> Turn:
     request = turn.request
-    busy = _needed_by_an_older_job(turn, queue) or _without_a_slot(turn, queue)
+    busy = _needed_by_an_older_job(turn, queue) or _without_a_slot(turn, queue) or _kept_for_pauses(turn, queue)
     if busy:
         return replace(turn, stage="Waiting", since=None, busy=busy)
     turn = replace(turn, deadlocked_since=None)
@@ -115,6 +115,20 @@ def _without_a_slot(turn: Turn, queue: JobQueue) -> frozenset[str]:
     return frozenset(silo for silo, limit in limits if sum(other.runs_in(silo) for other in admitted) >= limit)
 
 
+def _kept_for_pauses(turn: Turn, queue: JobQueue) -> frozenset[str]:
+    """Returns the silos in which this job could take the room that an admitted job's client frees for a pause.
+
+    While that client is paused, the hub cannot find out whether there is room for both. If there was none, this job's
+    client must not wait in the silo's scheduler either, which would start it during the next pause.
+    """
+    kept: set[str] = set()
+    for other in queue.others(turn) if turn.request.pausing else ():
+        if other.stage == "Admitted":
+            shared = turn.request.pausing & other.request.pausing
+            kept |= {silo for silo in shared if silo in other.request.paused or silo in turn.lacked}
+    return frozenset(kept)
+
+
 def _blocked(turn: Turn, queue: JobQueue, now: float) -> Turn | None:
     """Returns the job's position if a client of it waits for room that other jobs have, or have just given up. A client
     that lacks room for another reason is like any that fails to start."""
@@ -139,7 +153,8 @@ def _holds(turn: Turn, silo: str) -> bool:
 def _waits_for(waiting: Turn, holder: Turn) -> bool:
     if waiting.stage == "Waiting":
         has_its_slot = any(CLIENT_SLOT in holder.request.needs.get(silo, ()) for silo in waiting.busy)
-        return has_its_slot or holder.request.uid in waiting.yielded_to
+        keeps_room = not waiting.busy.isdisjoint(holder.request.pausing)
+        return has_its_slot or keeps_room or holder.request.uid in waiting.yielded_to
     return any(_holds(holder, silo) for silo in waiting.request.lacks)
 
 

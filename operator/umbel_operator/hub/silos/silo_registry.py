@@ -167,6 +167,7 @@ def _build_silo_state(item: Object, lease: Object | None, now: float) -> SiloSta
         has_pods=reports.text(report, "backend") in (None, "kubernetes"),
         uses_slurm=reports.text(report, "backend") == "slurm",
         max_clients=reports.max_clients(report),
+        pauses=report.get("pauses") is True,
     )
 
 

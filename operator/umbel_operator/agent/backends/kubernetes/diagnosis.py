@@ -15,7 +15,7 @@ from umbel.common import exit_codes
 from umbel.common.failure import DATA, MEMORY
 from umbel_operator.agent.backends.kubernetes import path_check
 from umbel_operator.agent.confinement.in_pod import probe_end, probe_waiting
-from umbel_operator.agent.decisions.lifecycle import final_of, rounds_so_far, settings_to_raise
+from umbel_operator.agent.decisions.lifecycle import final_of, rounds_so_far, says_paused, settings_to_raise
 from umbel_operator.agent.values.federatedclient import JOB_UID
 from umbel_operator.agent.values.managed_client import Diagnosis, failed, gave_up, not_ready, ready, without_gpu
 from umbel_operator.client_schema import NOT_ENOUGH
@@ -127,6 +127,12 @@ def _highest_round(rounds: str) -> int:
 def running(pods: Iterable[Object]) -> bool:
     """Whether any container runs. `pending_seconds` counts the time until then."""
     return any("running" in (_container(pod).get("state") or {}) for pod in pods)
+
+
+def has_paused(pod: Object) -> bool:
+    """Whether the pod's client has paused. The kubelet starts its container again, which then only waits."""
+    ends = _ends(_container(pod))
+    return any(end.get("exitCode") == exit_codes.PAUSED or says_paused(end.get("message") or "") for end in ends)
 
 
 def queued(pods: Iterable[Object]) -> bool:

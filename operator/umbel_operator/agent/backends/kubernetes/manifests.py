@@ -29,6 +29,7 @@ Object = dict[str, Any]
 
 SERVER = "umbel.dev/server"
 TABLE_DIGEST = "umbel.dev/table-digest"
+PAUSE = "umbel.dev/pause"  # an annotation of a paused client's Deployment, with the ID of the pause
 TRIAL_OF = "umbel.dev/trial-of"  # a label of a trial's pod, with its silo
 TMP_SIZE = "10Gi"
 # This does not follow the round's timeout: a client that is told to stop does not finish its epoch, and a silo must be
@@ -240,6 +241,18 @@ def with_table(deployment: Object, client: FederatedClient, site: SiteFile) -> O
     variables = client_variables.table(client, site)
     container["env"] += [{"name": name, "value": value} for name, value in variables.items() if name not in already_set]
     return deployment
+
+
+def with_pause(deployment: Object, pause: str) -> Object:
+    """Records the client's pause in its Deployment, because the pod that has reported the pause is deleted."""
+    deployment = copy.deepcopy(deployment)
+    if pause:
+        deployment["metadata"]["annotations"][PAUSE] = pause
+    return deployment
+
+
+def pause_of(deployment: Object) -> str:
+    return str((deployment["metadata"].get("annotations") or {}).get(PAUSE, ""))
 
 
 def table_digest_of(deployment: Object) -> str:

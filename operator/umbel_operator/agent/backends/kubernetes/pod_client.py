@@ -13,6 +13,7 @@ from umbel_operator.agent.backends.kubernetes.diagnosis import (
     SECRET_MISSING,
     diagnose,
     final_round,
+    has_paused,
     last_messages,
     queued,
     rounds_until_stopped,
@@ -31,7 +32,7 @@ from umbel_operator.agent.values.managed_client import GOING_SECONDS, Diagnosis,
 from umbel_operator.agent.values.plan import Clocks, Draft, Object
 from umbel_operator.agent.values.snapshot_state import SnapshotState, database_of, with_snapshot
 from umbel_operator.conditions import seconds
-from umbel_operator.names import DIGEST, RETAINED
+from umbel_operator.names import DIGEST, RETAINED, short_hash
 
 OUTLET_MISSING = "OutletMissing"
 OUTLET_SECONDS = 10.0
@@ -138,11 +139,19 @@ class PodClient:
     @property
     def runs(self) -> bool:
         deployment = self._find_own(self._objects.deployments)
-        return deployment is not None and bool(deployment["spec"].get("replicas"))
+        return deployment is not None and bool(deployment["spec"].get("replicas") or manifests.pause_of(deployment))
+
+    @property
+    def pause(self) -> str:
+        deployment = self._find_own(self._objects.deployments)
+        if deployment is None:
+            return ""
+        return self._pause_of_pod() if deployment["spec"].get("replicas") else manifests.pause_of(deployment)
 
     @property
     def is_pending(self) -> bool:
-        return bool(self._objects.deployments) and not running(self._objects.pods) and not queued(self._objects.pods)
+        pods = self._objects.pods
+        return bool(self._objects.deployments) and not (running(pods) or queued(pods) or self.pause)
 
     @property
     def final_round(self) -> int | None:
@@ -211,6 +220,15 @@ class PodClient:
             draft.actions.append(ApplyObject(wanted))
 
     def run(self, wanted: bool, draft: Draft) -> None:
+        if wanted and self._pause_of_pod():  # the client in that pod never trains again, so the pod has to go first
+            self.keep_paused(draft)
+        else:
+            self._write_objects(draft, wanted=wanted)
+
+    def keep_paused(self, draft: Draft) -> None:
+        self._write_objects(draft, wanted=False, pause=self.pause)
+
+    def _write_objects(self, draft: Draft, *, wanted: bool, pause: str = "") -> None:
         """Writes the Deployment and what it needs."""
         client = self._client
         site = self._site
@@ -243,9 +261,11 @@ class PodClient:
                 or _needs_restart(deployment, existing)
                 or client_variables.table_changed(client, site, manifests.table_digest_of(existing))
                 or existing["spec"].get("replicas") != replicas
+                or manifests.pause_of(existing) != pause
                 or needs_other_image(checked, existing, objects.pods)
             ):
-                draft.actions.append(ApplyObject(manifests.with_table(with_probe(checked), client, site)))
+                complete = manifests.with_table(with_probe(checked), client, site)
+                draft.actions.append(ApplyObject(manifests.with_pause(complete, pause)))
 
     def stop(self, draft: Draft) -> None:
         """The NetworkPolicy goes last, so that a pod that is still ending is never without it."""
@@ -270,7 +290,7 @@ class PodClient:
                 SECRET_MISSING, "a Secret of the dataset, or its key, is missing; the agent's log names it"
             )
         return diagnose(
-            [pod for pod in self._objects.pods if self._is_own(pod)],
+            [pod for pod in self._objects.pods if self._is_own(pod) and not has_paused(pod)],
             deployment=self._find_own(self._objects.deployments),
             unbound=self._unbound(),
             pending_seconds=clocks.pending_seconds,
@@ -284,6 +304,12 @@ class PodClient:
     def _lacks_outlet(self) -> bool:
         """Without its outlet a client can only be stopped, because the other NetworkPolicy would allow it more."""
         return self._site.network.outlet is not None and self._objects.outlet is None
+
+    def _pause_of_pod(self) -> str:
+        """Returns the ID of a pause if a paused pod still counts as the Deployment's replica; otherwise ""."""
+        not_evicted = (pod for pod in self._objects.pods if (pod.get("status") or {}).get("phase") != "Failed")
+        pod = self._find_own(filter(has_paused, not_evicted))
+        return short_hash(pod["metadata"]["name"], pod["metadata"].get("uid", "")) if pod is not None else ""
 
     def _unbound(self) -> list[str]:
         dataset = self._client.dataset

@@ -24,7 +24,7 @@ from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.snapshots.on_disk import FOLDER
 from umbel_operator.agent.storage.directory import ClientFolder
 from umbel_operator.agent.values import identity, snapshot_state
-from umbel_operator.agent.values.client_records import Owner
+from umbel_operator.agent.values.client_records import ClientStart, Owner
 from umbel_operator.agent.values.federatedclient import FederatedClient
 from umbel_operator.agent.values.managed_client import Diagnosis, gave_up
 from umbel_operator.agent.values.plan import Clocks, Draft
@@ -104,6 +104,13 @@ class FolderClient(ABC):
         return own_folder.start.stopping is None and own_folder.report is None
 
     @property
+    def pause(self) -> str:
+        own_folder = self._own_folder
+        if own_folder is None or own_folder.start is None or not self.runs:
+            return ""
+        return own_folder.start.token if self._has_paused(own_folder, own_folder.start) else ""
+
+    @property
     def final_round(self) -> int | None:
         own_folder = self._own_folder
         return final_of(own_folder.report) if own_folder is not None and own_folder.report is not None else None
@@ -146,7 +153,14 @@ class FolderClient(ABC):
     def run(self, wanted: bool, draft: Draft) -> None: ...
 
     @abstractmethod
+    def keep_paused(self, draft: Draft) -> None: ...
+
+    @abstractmethod
     def diagnose(self, clocks: Clocks) -> Diagnosis: ...
+
+    @abstractmethod
+    def _has_paused(self, content: ClientFolder, start: ClientStart) -> bool:
+        """Whether this start of the client has ended with a pause."""
 
     @abstractmethod
     def _is_alive(self, content: ClientFolder) -> bool:

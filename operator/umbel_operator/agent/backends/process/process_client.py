@@ -124,7 +124,7 @@ class ProcessClient(FolderClient):
         digest = client_command.start_digest(command, client, site)
         start = own_folder.start
         if start is not None and (
-            start.stopping is not None or client_command.is_outdated(start.digest, command, client, site)
+            start.stopping is not None or self.pause or client_command.is_outdated(start.digest, command, client, site)
         ):
             if not self._end_client(own_folder, draft):
                 return
@@ -157,6 +157,13 @@ class ProcessClient(FolderClient):
         )
         self._start(own_folder, following, draft)
 
+    def keep_paused(self, draft: Draft) -> None:
+        """Kills the processes that the client has left behind, because they may hold a GPU."""
+        own_folder = self._own_folder
+        if own_folder is not None and own_folder.start is not None and self._is_alive(own_folder):
+            draft.actions.append(SignalProcess(own_folder.folder, own_folder.start.token, signal.SIGKILL))
+            draft.recheck_in(STOP_POLL_SECONDS)
+
     def diagnose(self, clocks: Clocks) -> Diagnosis:
         own_folder = self._own_folder
         if own_folder is None or (own_folder.start is None and own_folder.report is None):
@@ -186,6 +193,10 @@ class ProcessClient(FolderClient):
         if self._process.container is not None and code in CONTAINER_FAULTS:
             return not_ready(*CONTAINER_FAULTS[code])
         return (self._gave_up() if code == exit_codes.MISCONFIGURED else None) or _diagnose_process_exit(code)
+
+    def _has_paused(self, content: ClientFolder, start: ClientStart) -> bool:
+        state = self._state(content)
+        return not state.leader and state.exit is not None and state.exit.code == exit_codes.PAUSED
 
     def _is_alive(self, content: ClientFolder) -> bool:
         return self._state(content).alive

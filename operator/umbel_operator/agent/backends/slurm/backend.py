@@ -203,6 +203,7 @@ class SlurmBackend:
                 content.fault is None,
                 content.report,
                 content.state_id,
+                content.paused_start,
                 job_states,
             )
         return fingerprints

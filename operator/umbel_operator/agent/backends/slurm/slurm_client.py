@@ -15,6 +15,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from umbel.common import exit_codes
 from umbel.common.failure import MEMORY
 from umbel_operator.agent.backends.local import client_command, restarts
 from umbel_operator.agent.backends.local.actions import RecordStart
@@ -119,6 +120,7 @@ class SlurmClient(FolderClient):
         request = replace(request, earlier_state=self.earlier_state)
         if start is not None and (
             start.stopping is not None
+            or self.pause
             or client_command.is_outdated(start.digest, request.digest(), self._client, self._site)
         ):
             if not self._end_client(own_folder, draft):
@@ -128,6 +130,13 @@ class SlurmClient(FolderClient):
             self._submit(own_folder, request, draft, number=1, failures=0)
         else:
             self._continue(own_folder, start, request, draft)
+
+    def keep_paused(self, draft: Draft) -> None:
+        """The job ends with its client, so only jobs of other submissions are left to cancel."""
+        own_folder = self._own_folder
+        if own_folder is not None:
+            self._cancel_others(own_folder, draft)
+            self._record_first_start(own_folder, draft)
 
     def diagnose(self, clocks: Clocks) -> Diagnosis:
         own_folder = self._own_folder
@@ -250,6 +259,11 @@ class SlurmClient(FolderClient):
 
     def _job(self, start: ClientStart) -> BatchJob | None:
         return self._jobs.find(start, self._site.silo)
+
+    def _has_paused(self, content: ClientFolder, start: ClientStart) -> bool:
+        """The client's own mark comes before its exit code, and stays after the scheduler has forgotten the job."""
+        job = self._job(start)
+        return content.paused_start == start.token or (job is not None and job.exit_code == exit_codes.PAUSED)
 
     def _is_alive(self, content: ClientFolder) -> bool:
         """Whether the client has a job that has not ended. A job that was submitted and not seen yet may exist."""
