@@ -155,6 +155,10 @@ ON_SLURM: Final = {
     **dict.fromkeys(
         ("ImpossibleRequest", "OverLimit"), Cause("Slurm never gives a client so much in {}", FEWER_RESOURCES)
     ),
+    "TimeLimitTooShort": Cause(
+        "a task does not fit into Slurm's time limit in {}",
+        f"{ASK_SILO} to raise slurm.timeLimitSeconds, or make the rounds shorter",
+    ),
     **dict.fromkeys(
         ("TimeLimitTooLong", "NotAllowed", "SubmissionRefused"),
         Cause("Slurm rejects the batch job in {}", ASK_FOR_AGENT_LOG),

@@ -166,7 +166,7 @@ def local_backend(site: SiteFile, directory: StateDirectory) -> Backend:
     if site.process is not None:
         return ProcessBackend(directory)
     assert site.slurm is not None  # checked by `site.check_backend`
-    return SlurmBackend(directory, SlurmCommands(), site.slurm.poll_seconds)
+    return SlurmBackend(directory, SlurmCommands(cluster=site.slurm.cluster), site.slurm.poll_seconds)
 
 
 def route_fault(site: SiteFile, *, through_entrance: bool) -> str:

@@ -111,7 +111,7 @@ class OutletProcess:
                 continue
             port = self._stored_port()
             if port is not None:
-                return join(self._settings.address or self._settings.host, port)
+                return join(self._settings.advertised_host(socket.gethostname()), port)
         raise OSError(f"an earlier outlet does not end; stop the process that holds {self._folder / LOCK_FILE}")
 
     def stop_if_unused(self) -> None:

@@ -16,6 +16,7 @@ from umbel_operator.agent.pruning.leftovers import Leftover, describe_state, job
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.storage import directory
 from umbel_operator.agent.storage.directory import BEGUN, OWNER, PRUNED, STATE, StateDirectory
+from umbel_operator.agent.storage.image_files import list_image_files
 from umbel_operator.agent.storage.pulled_images import PulledImage, read_pulled_images
 
 # The files in a client's state that limit what its job may learn: budget counts, the unmasking journal, the blur
@@ -115,6 +116,25 @@ def find_images(state: StateDirectory, site: SiteFile, hubs: Sequence[HubUsage])
             keep_reason=keep_reason,
             entry=entries.image_pruned(pulled.image, pulled.time),
             remove=partial(asyncio.to_thread, _remove_image, pulled, state.path),
+        )
+
+
+def find_image_files(state: StateDirectory, site: SiteFile, hubs: Sequence[HubUsage]) -> Iterator[Leftover]:
+    """Yields the images that the agent has pulled for Slurm jobs. Raises OSError."""
+    needed = {image: f"job {job} uses it" for hub in hubs for image, job in hub.images.items()}
+    named = site.slurm.container.images.values() if site.slurm and site.slurm.container else ()
+    for file in list_image_files(state.path):
+        keep_reason = "the site file names it" if str(file.path) in named else needed.get(file.image, "")
+        if not keep_reason and state.running_trials():
+            keep_reason = "a trial is running"
+        since = file.name_file.stat().st_mtime
+        yield Leftover(
+            name=f"image {file.image}",
+            size=sum(map(_count_bytes, file.contents())),
+            since=since,
+            keep_reason=keep_reason,
+            entry=entries.image_pruned(file.image, since),
+            remove=partial(asyncio.to_thread, file.remove),
         )
 
 

@@ -6,7 +6,7 @@ import ipaddress
 import re
 from typing import Annotated
 
-from pydantic import AfterValidator, Field, model_validator
+from pydantic import AfterValidator, Field
 from pydantic_core import PydanticCustomError
 
 from umbel.manifest.errors import shown
@@ -45,17 +45,17 @@ class OutletSettings(Part):
         "and keeps it."
     )
     address: DnsName | None = Field(
-        default=None, description="Name by which compute nodes reach that host. Default: the host of listen."
+        default=None,
+        description="Name by which compute nodes reach that host. Default: the host of listen, or the name of the "
+        "agent's node if that is 0.0.0.0 or [::].",
     )
     connections: Annotated[Integer, Field(ge=1, le=4096)] = Field(
         default=64, description="Maximum number of simultaneous connections."
     )
 
-    @model_validator(mode="after")
-    def _reached(self) -> OutletSettings:
-        if self.host in ANYWHERE and self.address is None:
-            raise _error("listens everywhere and has no address", "give address: what compute nodes call this host")
-        return self
+    def advertised_host(self, node: str) -> str:
+        """Returns the host to which clients connect while the agent runs on ``node``."""
+        return self.address or (node if self.host in ANYWHERE else self.host)
 
     @property
     def host(self) -> str:

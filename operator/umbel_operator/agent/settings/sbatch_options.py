@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 
 # The options that a site may add for all its clients. None of them takes a job out of the agent's control, as job-name,
 # comment, requeue, dependency, array, signal, output or uid would, or runs another program, as wrap or prolog would.
 SITE_OPTIONS = frozenset(
     {
         "account",
+        "clusters",
         "constraint",
         "cores-per-socket",
         "cpu-freq",
@@ -25,7 +27,10 @@ SITE_OPTIONS = frozenset(
         "licenses",
         "mail-type",
         "mail-user",
+        "mem",
         "mem-bind",
+        "mem-per-cpu",
+        "mem-per-gpu",
         "mincpus",
         "network",
         "nice",
@@ -44,11 +49,9 @@ SITE_OPTIONS = frozenset(
     }
 )
 # sbatch does not accept these together with the options that the agent always sets.
-CLASHES = {
-    "cpus-per-gpu": "--cpus-per-task: give pods.defaults.limits.cpu",
-    "mem-per-cpu": "--mem: give pods.defaults.limits.memory, of a node",
-    "mem-per-gpu": "--mem: give pods.defaults.limits.memory, of a node",
-}
+CLASHES = {"cpus-per-gpu": "--cpus-per-task: give pods.defaults.limits.cpu"}
+# Each of these replaces the client's own --mem. An empty "mem" is not passed, for sites that forbid all three.
+MEMORY_OPTIONS = ("mem", "mem-per-cpu", "mem-per-gpu")
 FLAGS = frozenset({"exclusive", "nice", "oversubscribe"})  # may be given without a value
 VALUE = re.compile(r"[A-Za-z0-9_.,:;+*/@&|=\[\]()<>!-]{0,256}\Z")
 MINUTE = 60
@@ -60,8 +63,15 @@ def site_fault(name: str, value: str) -> str | None:
         return f"cannot be combined with {CLASHES[name]}"
     if name not in SITE_OPTIONS:
         return f"is not an option that a site may set; these are: {', '.join(sorted(SITE_OPTIONS))}"
-    if not value and name not in FLAGS:
+    if not value and name not in (*FLAGS, "mem"):
         return "has no value; write it as sbatch takes it"
     if not VALUE.match(value):
         return f"{value!r} has characters that no such option needs; write it as sbatch takes it, without blanks"
+    if name == "clusters" and ("," in value or value == "all"):
+        return "names several clusters, whose job IDs may be the same"
     return None
+
+
+def sets_memory(options: Mapping[str, str]) -> bool:
+    """Whether the site's options decide how much memory a client gets."""
+    return any(name in options for name in MEMORY_OPTIONS)

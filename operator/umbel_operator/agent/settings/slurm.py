@@ -11,7 +11,7 @@ from pydantic import AfterValidator, Field, field_validator, model_validator
 from umbel.manifest.errors import shown
 from umbel.manifest.fields.scalars import DnsName, Integer, Part, Text
 from umbel_operator.agent.settings.outlet import OutletSettings
-from umbel_operator.agent.settings.sbatch_options import MINUTE, site_fault
+from umbel_operator.agent.settings.sbatch_options import MEMORY_OPTIONS, MINUTE, site_fault
 from umbel_operator.agent.settings.site_values import Folder, Variable, wrong
 
 
@@ -37,7 +37,7 @@ class Apptainer(Part):
     images: Mapping[str, Folder] = Field(
         default_factory=dict,
         max_length=256,
-        description="Image files by image name. An image that is not listed is pulled as docker://IMAGE.",
+        description="Image files by image name. The agent pulls any other image once, into its state directory.",
     )
     options: tuple[Text, ...] = Field(
         default=(), max_length=32, description="More options of apptainer exec, such as --nv."
@@ -103,6 +103,11 @@ class SlurmSettings(Part):
         description="The outlet, for compute nodes that have no route to the jobs' servers. Default: no outlet.",
     )
 
+    @property
+    def cluster(self) -> str:
+        """The cluster to which the jobs are submitted, or "" for that of the agent's node."""
+        return self.options.get("clusters", "")
+
     @model_validator(mode="after")
     def _one_of_the_two(self) -> SlurmSettings:
         if (self.python is None) == (self.container is None):
@@ -131,4 +136,7 @@ class SlurmSettings(Part):
                 raise wrong(f"{name} {fault}", "remove it, or correct it")
             if name in ("partition", "account", "qos"):
                 raise wrong(f"has {name}", f"write it beside options, as slurm.{name}")
+        memory_options = [name for name in MEMORY_OPTIONS if name in options]
+        if len(memory_options) > 1:
+            raise wrong(f"has {' and '.join(memory_options)}, which sbatch does not accept together", "keep only one")
         return options

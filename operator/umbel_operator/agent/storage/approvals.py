@@ -10,16 +10,16 @@ and the decisions that wait for a receipt with the answers and the series.
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import os
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
 from umbel.common.files import stamp, write_private
 from umbel_operator import kube, names
+from umbel_operator.agent.storage.locks import locked
 from umbel_operator.agent.storage.reserve import DiskReserve
 from umbel_operator.agent.values.federatedclient import SILO
 from umbel_operator.names import AGENT_MANAGER
@@ -177,14 +177,11 @@ class FolderStore:
 
     @contextmanager
     def _locked(self) -> Iterator[None]:
-        with as_owner(self._folder.parent):
-            self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-            lock = os.open(self._folder / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX)
+        with ExitStack() as stack:
+            with as_owner(self._folder.parent):
+                self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+                stack.enter_context(locked(self._folder / "lock"))
             yield
-        finally:
-            os.close(lock)
 
 
 @contextmanager

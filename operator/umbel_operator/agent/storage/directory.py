@@ -1,18 +1,20 @@
 """The agent's state directory. It has one folder for each client and job, which only the agent's user can read.
 
 <agent's state directory>
-  agent.lock
+  agent.lock        and agent.lock.posix, see `locks`
   relay.port        and outlet.token, outlet.lock, outlet.log: if the clients connect through the outlet
   privacy/          the agent's signing key, and the ledgers
   reserve/          disk space for a denial, see `reserve`
   trials/           the folders of trials that run
   alone/            the metrics of whole trials
   pulled-images/    a record of each image that the agent has pulled
+  image-files/      the images that it has pulled for Slurm jobs
   clients/<client>-<job's uid>/
     owner.json      the client and the job that the folder belongs to
     attempt.json    the last start of the client
     begun           when the client was first started
     token           of the start that is wanted
+    outlet          the outlet's address, for a Slurm job
     tls/            key, certificate, CAs, and the terms of a job that has any
     state/          private parameters, and in the end the final model
     snapshot/       the rows of the dataset's query, if it is a database
@@ -27,7 +29,6 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import fcntl
 import os
 import secrets
 import shutil
@@ -35,21 +36,25 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from umbel.client.reporting import first_task
 from umbel.client.reporting.sent_rounds import SO_FAR
 from umbel.common import failure, files, pausing
 from umbel.errors import UmbelError
 from umbel_operator.agent.snapshots.on_disk import observe_snapshot
+from umbel_operator.agent.storage.locks import is_locked, locked
 from umbel_operator.agent.values.client_records import ClientStart, Owner
 from umbel_operator.agent.values.federatedclient import JobReference
 from umbel_operator.agent.values.managed_client import GPU_MISSING, PRIVACY
 from umbel_operator.agent.values.snapshot_state import SnapshotState
 
+AGENT_LOCK = "agent.lock"
 OWNER = "owner.json"
 ATTEMPT = "attempt.json"
 REPORT = "report.json"
 LOG = "client.log"
 BEGUN = "begun"  # seconds since the epoch, for policy.maxSeconds
 TOKEN = "token"  # identifies the wanted start; the client and its script compare it with their own token
+OUTLET = "outlet"
 PRUNED = "pruned"
 TLS = "tls"
 STATE = "state"
@@ -94,6 +99,7 @@ class ClientFolder:
     gave_up: str = ""  # its message about why it cannot take part
     paused_start: str = ""  # the token of its last start that has ended with a pause
     snapshot: SnapshotState | None = None
+    first_task: str = ""  # its record of a task that it has not finished
 
     @property
     def secrets(self) -> bool:
@@ -112,7 +118,7 @@ class StateDirectory:
     def __init__(self, path: Path) -> None:
         self.path = path.expanduser().absolute()
         self._clients = self.path / "clients"
-        self._lock = -1
+        self._lock = contextlib.ExitStack()
         self._last_read: dict[Path, ClientFolder] = {}
 
     def hold(self) -> None:
@@ -124,26 +130,22 @@ class StateDirectory:
         try:
             self._clients.mkdir(mode=0o700, parents=True, exist_ok=True)
             self.path.chmod(0o700)
-            self._lock = os.open(self.path / "agent.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+            os.close(os.open(self.path / AGENT_LOCK, os.O_RDWR | os.O_CREAT, 0o600))
         except OSError as error:
             fault = f"--state-dir {self.path}: cannot be used ({error.strerror}); choose a folder of your own"
             raise DirectoryError(fault) from None
         try:
-            fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            self._lock.enter_context(locked(self.path / AGENT_LOCK, wait=False))
         except BlockingIOError:
-            self.close()
             fault = f"--state-dir {self.path}: another agent is using it; stop it, or choose another folder"
             raise DirectoryError(fault) from None
         except OSError as error:
-            self.close()
             fault = f"--state-dir {self.path}: its file system does not support locks ({error.strerror})"
             remedy = "have it mounted with them (Lustre: the option flock), or choose another folder"
             raise DirectoryError(f"{fault}; {remedy}") from None
 
     def close(self) -> None:
-        if self._lock >= 0:
-            os.close(self._lock)
-            self._lock = -1
+        self._lock.close()
 
     def folder(self, owner: Owner) -> Path:
         return self._clients / owner.folder
@@ -155,6 +157,15 @@ class StateDirectory:
         complete = [content for content in contents if content is not None]
         self._last_read = {content.folder: content for content in complete}
         return complete
+
+    def refresh_started(self) -> list[ClientFolder]:
+        """Like `all`, but reads only the folders whose clients were started when they were last read. The others are
+        returned as they were then, because nothing runs that would change them."""
+        contents = (
+            self._read_or_recall(folder) if content.start or content.fault else content
+            for folder, content in self._last_read.items()
+        )
+        return [content for content in contents if content is not None]
 
     def of(self, client: str) -> tuple[ClientFolder, ...]:
         """Returns the content of this client's folders. Raises OSError, also if one of them cannot be read."""
@@ -186,17 +197,6 @@ class StateDirectory:
                 return replace(before, fault=error)
             owner = Owner.of_folder(folder.name)
             return ClientFolder(folder, owner, fault=error) if owner is not None else None
-
-
-def is_locked(path: Path) -> bool:
-    try:
-        with path.open() as file:
-            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return True
-    except FileNotFoundError:
-        pass
-    return False
 
 
 def make(folder: Path, owner: Owner, key: bytes) -> None:
@@ -311,6 +311,7 @@ def _read_folder(folder: Path) -> ClientFolder | None:
         gave_up=_read_untrusted(folder / STATE / failure.FILE) or "",
         paused_start=_read_untrusted(folder / STATE / pausing.FILE) or "",
         snapshot=observe_snapshot(folder),
+        first_task=_read_untrusted(folder / STATE / first_task.FILE) or "",
     )
 
 

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import base64
-import fcntl
-import os
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Protocol
@@ -17,6 +15,7 @@ from umbel.errors import UmbelError
 from umbel_operator import kube, names
 from umbel_operator.agent.decisions.ledger import Grants
 from umbel_operator.agent.storage.approvals import as_owner
+from umbel_operator.agent.storage.locks import locked
 
 KEY = "agent.key"
 GRANTS = "ledgers.json"
@@ -87,15 +86,11 @@ class DocumentFolder:
         with as_owner(self._folder.parent):
             self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
             files.sync(self._folder.parent)
-            lock = os.open(self._folder / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-            try:
-                fcntl.flock(lock, fcntl.LOCK_EX)
+            with locked(self._folder / "lock"):
                 unchanged = self._text(name) == before
                 if unchanged:
                     files.replace(self._folder / name, text.encode(), mode=0o600, durable=True)
                 return unchanged
-            finally:
-                os.close(lock)
 
 
 class PrivacyFolder(DocumentFolder):

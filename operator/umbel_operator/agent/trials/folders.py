@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import fcntl
 import shutil
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -19,9 +18,9 @@ from umbel_operator.agent.storage.directory import (
     TRIAL_LOCK,
     TRIALS,
     StateDirectory,
-    is_locked,
     make_removable,
 )
+from umbel_operator.agent.storage.locks import is_locked, locked, posix_file
 from umbel_operator.agent.trials.trial import Trial
 
 
@@ -41,9 +40,10 @@ async def trial_folder(trial: Trial, directory: StateDirectory) -> AsyncIterator
 
     # The file gets its name only once it is locked, or another command could take it for abandoned.
     unnamed = folder.with_name(f".{name}")
-    with unnamed.open("x") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        unnamed.rename(folder.with_name(name + TRIAL_LOCK))
+    lock = folder.with_name(name + TRIAL_LOCK)
+    with locked(unnamed):
+        posix_file(unnamed).rename(posix_file(lock))
+        unnamed.rename(lock)
         try:
             await trial.wait_for_turn(lambda: asyncio.to_thread(count_ahead))
             (folder / STATE).mkdir(mode=0o700, parents=True)
@@ -64,4 +64,6 @@ def _remove(folder: Path) -> None:
     make_removable(folder)
     with contextlib.suppress(FileNotFoundError):
         shutil.rmtree(folder)
-    folder.with_name(folder.name + TRIAL_LOCK).unlink(missing_ok=True)
+    lock = folder.with_name(folder.name + TRIAL_LOCK)
+    for file in (posix_file(lock), lock):
+        file.unlink(missing_ok=True)

@@ -24,9 +24,16 @@ AGAIN_SECONDS = 30
 LOGS_TO_FILE = "StandardOutput=append:"  # standard error follows it
 
 
-def unit(silo: str, command: Sequence[str], environment: Mapping[str, str], log_file: Path | None) -> str:
+def unit(
+    silo: str, command: Sequence[str], environment: Mapping[str, str], log_file: Path | None, hosts: Sequence[str]
+) -> str:
     """Returns the unit. KillMode lets the clients outlive the agent. The agent ends with status 0 if it was stopped, or
-    if the silo was removed from the hub; then it is not restarted. Without ``log_file`` it logs to the journal."""
+    if the silo was removed from the hub; then it is not restarted. Without ``log_file`` it logs to the journal.
+
+    Args:
+        hosts: Host names or machine IDs, of which one must match. Every machine that shares the home sees the unit.
+    """
+    conditions = "".join(f"ConditionHost=|{host}\n" for host in hosts)
     output = f"{LOGS_TO_FILE}{str(log_file).replace('%', '%%')}\n" if log_file else ""
     variables = "".join(
         f"Environment={_quoted(f'{name}={environment[name]}')}\n" for name in KEPT if environment.get(name)
@@ -34,7 +41,7 @@ def unit(silo: str, command: Sequence[str], environment: Mapping[str, str], log_
     return f"""\
 [Unit]
 Description=Umbel's agent of silo {silo}
-
+{conditions}
 [Service]
 ExecStart={" ".join(_quoted(word).replace("$", "$$") for word in command)}
 {variables}{output}Restart=on-failure

@@ -22,8 +22,9 @@ from umbel_operator.agent.backends.selection import local_backend
 from umbel_operator.agent.decisions.reconcile import plan_stop
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.storage.audit_record import AuditRecord
-from umbel_operator.agent.storage.directory import ClientFolder, DirectoryError, StateDirectory, is_locked
+from umbel_operator.agent.storage.directory import AGENT_LOCK, ClientFolder, DirectoryError, StateDirectory
 from umbel_operator.agent.storage.in_namespace import NamespaceStorage
+from umbel_operator.agent.storage.locks import is_locked
 from umbel_operator.agent.trials.on_demand import remove_snapshots_of
 from umbel_operator.agent.values.backend_error import BackendError
 from umbel_operator.agent.values.federatedclient import CLIENT, JOB_UID, SILO
@@ -48,7 +49,7 @@ async def stop_local_clients(state_dir: Path, site: SiteFile, names: Collection[
     # Another user, also root, has another engine and another queue, and must not run what the agent's files name.
     is_owner = directory.path.stat().st_uid == os.geteuid()
     while True:
-        has_agent = is_locked(directory.path / "agent.lock")
+        has_agent = is_locked(directory.path / AGENT_LOCK)
         if is_owner and not has_agent:
             # The lock is held for one step only, so that an agent can start meanwhile.
             with contextlib.suppress(DirectoryError), contextlib.closing(directory):

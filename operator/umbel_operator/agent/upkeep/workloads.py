@@ -94,7 +94,7 @@ class MachineWorkloads:
 
     async def _run_in_folder(self, trial: Trial, folder: Path) -> int:
         if self.site.slurm is not None:
-            return await run_on_slurm(trial, folder, SlurmCommands())
+            return await run_on_slurm(trial, folder, SlurmCommands(cluster=self.site.slurm.cluster))
         if self.site.container is not None:
             return await on_machine.run_in_container(trial, folder)
         return await on_machine.run_as_process(trial, folder)

@@ -70,6 +70,9 @@ class ClientStart:
         refused: The reason, if the scheduler refuses the job.
         words: The message, if the scheduler refuses the job.
         cancelled: When the job was last cancelled, although the client may have had work to send.
+        stalled: How many Slurm jobs before this one have reached their time limit since the last progress.
+        outlet: The outlet's HOST:PORT, if the Slurm job reads it from the client's folder when it starts.
+        moved: When ``outlet`` was last changed.
     """
 
     token: str
@@ -84,12 +87,16 @@ class ClientStart:
     refused: str = ""
     words: str = ""
     cancelled: float | None = None
+    stalled: int = 0
+    outlet: str = ""
+    moved: float | None = None
 
     def text(self) -> str:
-        """Leaves out ``cancelled`` if it is not set, because an agent of an earlier version does not know it."""
+        """Leaves out the newer fields unless they are set, because agents of earlier versions do not know them."""
         fields = dataclasses.asdict(self)
-        if self.cancelled is None:
-            del fields["cancelled"]
+        for name in ("cancelled", "stalled", "outlet", "moved"):
+            if not fields[name]:
+                del fields[name]
         return json.dumps(fields, indent=1)
 
     @staticmethod

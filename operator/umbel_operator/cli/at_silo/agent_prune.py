@@ -19,7 +19,7 @@ from umbel_operator.agent.join.hub_access import noted_hub_file
 from umbel_operator.agent.pruning.hub_usage import ask_hub
 from umbel_operator.agent.pruning.in_cluster import find_volumes
 from umbel_operator.agent.pruning.leftovers import Leftover, deletion_times
-from umbel_operator.agent.pruning.on_machine import find_folders, find_images
+from umbel_operator.agent.pruning.on_machine import find_folders, find_image_files, find_images
 from umbel_operator.agent.settings.engines import kind_of
 from umbel_operator.agent.storage.audit_record import AuditRecord, require_intact
 from umbel_operator.agent.storage.directory import StateDirectory
@@ -91,7 +91,8 @@ async def _find_leftovers(storage: SiloStorage, state: AgentState, hub: Path | N
     _require_own_directory(directory.path)
     hubs = [await ask_hub(CheckedAgent(state.site, directory.path, hub or noted_hub_file(directory.path)))]
     try:
-        return [*find_folders(directory, hubs, deleted_at), *find_images(directory, state.site, hubs)]
+        images = [*find_images(directory, state.site, hubs), *find_image_files(directory, state.site, hubs)]
+        return [*find_folders(directory, hubs, deleted_at), *images]
     except EngineError as error:
         raise CliError(f"nothing was removed: {error}") from None
 
@@ -120,7 +121,7 @@ def _show(listed: Sequence[Leftover], state: AgentState) -> None:
         click.echo(WHAT_IS_LOST)
     site = state.site
     if (site.slurm and site.slurm.container) or (site.container and kind_of(site.container.program) == "apptainer"):
-        click.echo("Apptainer cannot remove single images; `apptainer cache clean` empties its cache.")
+        click.echo("Apptainer cannot remove single images from its own cache; `apptainer cache clean` empties it.")
 
 
 async def _remove(items: Sequence[Leftover], record: AuditRecord) -> None:

@@ -6,10 +6,11 @@ import asyncio
 import os
 import re
 import shlex
+import socket
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -45,6 +46,7 @@ shell lacks. To drop them, first run the command without --start.
 """
 CRON_HELP = "Use cron, for a machine on which systemd runs no user services."
 HAND_GIVEN = ("--hub", "--join", "--audit-log", "--http")  # options that no default brings back
+MACHINE_ID = Path("/etc/machine-id")
 START_HELP = "Start the agent as a service, and return when the hub has heard it."
 
 
@@ -78,7 +80,15 @@ class AgentService:
         variables = {**self.inherited, **_environment()}
         if self.cron:
             return service.script(words, variables)
-        return service.unit(self.silo, words, variables, SystemdManager(self.silo, self.folder).log_file)
+        return service.unit(self.silo, words, variables, SystemdManager(self.silo, self.folder).log_file, self._hosts())
+
+    def _hosts(self) -> list[str]:
+        """Identifies this machine. Its ID survives a rename, but login nodes that boot one image may share it."""
+        hosts = [socket.gethostname()]
+        if "--backend=slurm" not in self.options:
+            with suppress(OSError):
+                hosts += MACHINE_ID.read_text().split()
+        return hosts
 
     def with_installed_variables(self) -> AgentService:
         """Keeps the installed service's variables that this shell lacks, so that a restart works from any shell."""

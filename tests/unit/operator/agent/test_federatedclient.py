@@ -137,7 +137,7 @@ def everything_made_of(client: FederatedClient) -> Iterator[tuple[list[str], dic
     assert head == "#!/bin/sh"
     assert check.startswith("[ ")
     assert all(line.startswith("export ") and len(shlex.split(line)) == 2 for line in exports)
-    yield shlex.split(run)[4:], {}
+    yield shlex.split(run)[9:], {}
     yield pod_of(client, site_file(datasets={client.dataset: {}}, silo=client.silo))
 
 

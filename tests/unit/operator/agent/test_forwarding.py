@@ -69,8 +69,6 @@ def test_a_client_dials_the_outlet_and_expects_its_server() -> None:
         ({"listen": "::1:0"}, "is not HOST:PORT"),
         ({"listen": "[::1]"}, "is not HOST:PORT"),
         ({"listen": "[fd00::1::]:0"}, "is not HOST:PORT"),
-        ({"listen": "[::]:0"}, "has no address"),
-        ({"listen": "0.0.0.0:0"}, "has no address"),
         ({"listen": "10.0.0.1:0", "connections": 0}, "slurm.relay.connections"),
         ({"listen": "10.0.0.1:0", "open": True}, "slurm.relay"),
     ],

@@ -26,9 +26,10 @@ from umbel_operator.agent.join.credentials import HubCredentials
 from umbel_operator.agent.pruning.hub_usage import HubUsage
 from umbel_operator.agent.pruning.in_cluster import find_volumes
 from umbel_operator.agent.pruning.leftovers import deletion_times
-from umbel_operator.agent.pruning.on_machine import find_images
+from umbel_operator.agent.pruning.on_machine import find_image_files, find_images
 from umbel_operator.agent.storage import directory
 from umbel_operator.agent.storage.directory import StateDirectory
+from umbel_operator.agent.storage.image_files import ImageFile
 from umbel_operator.agent.storage.in_namespace import NamespaceStorage
 from umbel_operator.agent.storage.pulled_images import PulledImage
 from umbel_operator.agent.values.client_records import Owner
@@ -246,3 +247,24 @@ async def test_an_image_is_removed_only_when_no_trial_runs(tmp_path: Path, monke
     await afterwards.remove()
     remove_image.assert_called_once_with("podman", "old")
     assert list(find_images(state, site, hubs=[])) == [], "the agent no longer counts the image as its own"
+
+
+async def test_only_image_files_that_nothing_needs_are_removed(tmp_path: Path) -> None:
+    files = {image: ImageFile.of(tmp_path, image, "client") for image in ("old", "interrupted", "live", "named")}
+    for image, file in files.items():
+        file.record()
+        file.path.with_suffix(".1.partial" if image == "interrupted" else ".sif").write_bytes(bytes(10))
+    site = site_file(slurm={"container": {"images": {"alias": str(files["named"].path)}}})
+    hub = HubUsage(label="", jobs=set(), continued={}, images={"live": "a"})
+    found = list(find_image_files(StateDirectory(tmp_path), site, [hub]))
+    assert {item.name: (item.size, item.keep_reason) for item in found} == {
+        "image old": (10, ""),
+        "image interrupted": (10, ""),
+        "image live": (10, "job a uses it"),
+        "image named": (10, "the site file names it"),
+    }
+    for item in found:
+        if not item.keep_reason:
+            await item.remove()
+    left = {path.stem for path in (tmp_path / "image-files").iterdir()}
+    assert left == {files["live"].path.stem, files["named"].path.stem}

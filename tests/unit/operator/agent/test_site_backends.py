@@ -112,9 +112,12 @@ def test_sections_of_other_backends_are_refused(backend: BackendName, data: dict
             "slurm.options: has partition; write it beside options, as slurm.partition",
         ),
         (
-            {"slurm": {"python": "/p", "options": {"mem-per-gpu": "1G"}}},
-            "slurm.options: mem-per-gpu cannot be combined with --mem: give pods.defaults.limits.memory, of a "
-            "node; remove it, or correct it",
+            {"slurm": {"python": "/p", "options": {"mem-per-gpu": "1G", "mem": ""}}},
+            "slurm.options: has mem and mem-per-gpu, which sbatch does not accept together; keep only one",
+        ),
+        (
+            {"slurm": {"python": "/p", "options": {"clusters": "east,west"}}},
+            "slurm.options: clusters names several clusters, whose job IDs may be the same; remove it, or correct it",
         ),
         (
             {"slurm": {"python": "/p", "timeLimitSeconds": 30}},

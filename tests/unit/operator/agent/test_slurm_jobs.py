@@ -49,7 +49,7 @@ def test_the_script_checks_its_token_and_becomes_srun() -> None:
     assert '[ "$(cat /shared/umbel/clients/digits-1/token)" = t-1 ] || exit 75' in script
     words = last_line(script)
     assert words[:5] == ["exec", "srun", "--export=ALL", "--ntasks=1", "--cpus-per-task=1"]
-    assert words[5:10] == ["/srv/venv/bin/python", "-P", "-m", "umbel", "client"]
+    assert words[9:14] == ["/srv/venv/bin/python", "-P", "-m", "umbel", "client"]
     assert "--data=/shared/it's data" in words
     assert "--stop-seconds=120" in words
     assert words[-3:] == ["--while", f"{FOLDER}/token", "t-1"]

@@ -20,7 +20,8 @@ import yaml
 from umbel.errors import CliError
 from umbel_operator.agent.backends.container.command_line import AMD, NVIDIA, Gpus, requested_gpus
 from umbel_operator.agent.backends.container.spec import CLAIMED_GPUS, SPEC, ContainerSpec
-from umbel_operator.agent.storage.directory import TRIAL_LOCK, TRIALS, is_locked, write
+from umbel_operator.agent.storage.directory import TRIAL_LOCK, TRIALS, write
+from umbel_operator.agent.storage.locks import is_locked
 
 CDI_FOLDERS = (Path("/etc/cdi"), Path("/var/run/cdi"))
 DRM = Path("/sys/class/drm")

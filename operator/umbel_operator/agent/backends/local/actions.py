@@ -116,6 +116,8 @@ def record_start(folder: Path, start: ClientStart | None) -> None:
         directory.remove(folder, (directory.ATTEMPT,))
         return
     try:
+        if start.outlet:
+            directory.write(folder / directory.OUTLET, start.outlet)
         directory.write(folder / directory.ATTEMPT, start.text())
         if wanted:
             directory.write(folder / directory.TOKEN, start.token)

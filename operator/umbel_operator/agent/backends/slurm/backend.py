@@ -11,7 +11,8 @@ from dataclasses import replace
 from umbel_operator import logs
 from umbel_operator.agent.backends.local import abandoned_snapshots, actions
 from umbel_operator.agent.backends.local.disk_errors import reporting_disk_errors
-from umbel_operator.agent.backends.slurm.jobs import CancelJob, SlurmJobs, SubmitJob
+from umbel_operator.agent.backends.slurm.images import ImagePulls, file_to_pull
+from umbel_operator.agent.backends.slurm.jobs import CancelJob, PullImage, SlurmJobs, SubmitJob
 from umbel_operator.agent.backends.slurm.queue import Queue
 from umbel_operator.agent.backends.slurm.scheduler.base import (
     BatchJob,
@@ -31,7 +32,7 @@ from umbel_operator.agent.values.federatedclient import FederatedClient
 from umbel_operator.agent.values.plan import ClientPlan
 from umbel_operator.names import short_hash
 
-POLL_SECONDS = 5.0  # how often the clients' folders are checked
+POLL_SECONDS = 5.0  # how often the folders of started clients are checked
 OUTAGE_SECONDS = 120.0  # the hub is told only of longer outages, because the controller may just be restarting
 UNREACHABLE = "SchedulerUnreachable"
 REJECTED = "SubmissionRefused"
@@ -66,6 +67,7 @@ class SlurmBackend:
         self._mark = f"umbel {short_hash(str(directory.path))}"
         self._lock = asyncio.Lock()
         self._queue = Queue(scheduler, poll_seconds)
+        self._pulls = ImagePulls(self._agent_environment)
         self._fault = ""
 
     async def observe(self, name: str, client: FederatedClient | None, site: SiteFile) -> SlurmClient:
@@ -83,13 +85,20 @@ class SlurmBackend:
             outlet=self.outlet,
         )
         managed.earlier_state = self._directory.state_of(client.continues if client is not None else None)
+        if client is not None and site.slurm is not None:
+            file = file_to_pull(self._directory.path, client, site.slurm)
+            with reporting_disk_errors():
+                managed.image = await self._pulls.observe(file) if file is not None else None
         return managed
 
     async def execute(self, plan: ClientPlan) -> None:
         for action in plan.actions:
             match action:
                 case SubmitJob():
+                    self._pulls.forget_failures()
                     await self._submit(action)
+                case PullImage():
+                    self._pulls.start(action)
                 case CancelJob(job, signal):
                     await self._cancel(job, signal)
                 case _:
@@ -188,7 +197,7 @@ class SlurmBackend:
 
     async def _client_fingerprints(self) -> dict[str, object]:
         """Returns a fingerprint of each client's state, which changes whenever something happens to the client."""
-        folders = await asyncio.to_thread(self._all_folders)
+        folders = await asyncio.to_thread(self._watched_folders)
         if not any(content.start for content in folders):
             return {content.owner.client: content.report for content in folders}
         async with self._lock:
@@ -218,14 +227,27 @@ class SlurmBackend:
         with reporting_disk_errors():
             folders = self._directory.all()
             for content in folders:
-                rotate_large_log(content.folder / LOG)
-                for message in collect_from_slurm(content.folder):
-                    logs.warning("a client's container is not as promised", client=content.owner.client, error=message)
+                _collect_output(content)
+            return folders
+
+    def _watched_folders(self) -> list[ClientFolder]:
+        """Spares the shared file system: the folders of ended jobs are read only by reconciles and sweeps."""
+        with reporting_disk_errors():
+            folders = self._directory.refresh_started()
+            for content in folders:
+                if content.start is not None:
+                    _collect_output(content)
             return folders
 
     def _carry_out(self, action: object) -> None:
         with reporting_disk_errors():
             actions.carry_out(action)
+
+
+def _collect_output(content: ClientFolder) -> None:
+    rotate_large_log(content.folder / LOG)
+    for message in collect_from_slurm(content.folder):
+        logs.warning("a client's container is not as promised", client=content.owner.client, error=message)
 
 
 def _unreachable(error: Unavailable | Rejected, *, log: bool = True) -> BackendError:

@@ -52,6 +52,7 @@ def command(
     """Returns the command that runs ``words`` in the container.
 
     Args:
+        image: An image file, or a URI.
         options: Apptainer options, which are placed before the site's own options.
     """
     container = slurm.container
@@ -61,7 +62,7 @@ def command(
         *(container.program, "exec", "--containall", "--no-home"),
         *options,
         *container.options,
-        container.images.get(image, f"docker://{image}"),
+        image,
         *words,
     ]
 

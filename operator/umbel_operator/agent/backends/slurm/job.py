@@ -20,13 +20,29 @@ from umbel_operator.agent.confinement.probe_result import SLURM_REPORT, state_di
 from umbel_operator.agent.decisions import client_variables
 from umbel_operator.agent.decisions.allocation import Allocation, allocation
 from umbel_operator.agent.decisions.routes import through_outlet
-from umbel_operator.agent.settings.sbatch_options import MINUTE
+from umbel_operator.agent.settings.sbatch_options import MINUTE, sets_memory
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.settings.slurm import SlurmSettings
-from umbel_operator.agent.storage.directory import LOG, REPORT, STATE, STATE_REPORT, TMP, TOKEN
+from umbel_operator.agent.storage.directory import LOG, OUTLET, REPORT, STATE, STATE_REPORT, TMP, TOKEN
 from umbel_operator.agent.values.federatedclient import FederatedClient, ServerAddress
 
 MIB = 1 << 20
+# Some sites send a job's signals to every process. TERM would kill the workers of a data loader, and the partial update
+# with them. So the notice of the time limit is a signal that processes ignore by default. Each task is this shell,
+# which sends TERM to the client alone, and ends as the client does.
+NOTICE = "URG"
+FORWARD_NOTICE = "; ".join(
+    (
+        f"trap 'again=yes; kill -s TERM $client 2>/dev/null' {NOTICE} TERM INT",
+        '"$@" & client=$!',
+        "again=yes",
+        # A signal interrupts `wait`. It returns 127 if an earlier call has collected the status.
+        "while [ $again ]; do again=; wait $client; code=$?; [ $code = 127 ] || status=$code; done",
+        "trap - TERM INT",
+        "[ ${status:=127} -le 128 ] || kill -$((status - 128)) $$",
+        "exit $status",
+    )
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +52,7 @@ class SlurmJob:
     Attributes:
         outlet: HOST:PORT through which the client reaches the server, or "" if the client has a direct route.
         first: Whether to build the job as Umbel's first release did, which `digest` needs.
+        image_file: The file into which the agent has pulled the image, if it has.
         module: A Python module that runs in place of the client.
     """
 
@@ -49,6 +66,7 @@ class SlurmJob:
     first: bool = False
     earlier_state: Path | None = None
     module: str = ""
+    image_file: Path | None = None
 
     def script(self, token: str) -> str:
         """Returns the batch script. It ends at once if another start of the client is wanted by now. srun starts the
@@ -62,7 +80,7 @@ class SlurmJob:
             *exports,
             f'[ "$(cat {token_file})" = {shlex.quote(token)} ] || exit {exit_codes.STOPPED}',
             *self._preparation(),
-            f"exec {shlex.join([*self._srun(), *self._command(token)])}",
+            f"exec {' '.join(map(self._quote, [*self._srun(), *self._command(token)]))}",
         ]
         return "\n".join(lines) + "\n"
 
@@ -86,6 +104,7 @@ class SlurmJob:
             time_seconds=time,
             comment=comment,
             term_seconds=term,
+            signal="TERM" if self.first else NOTICE,
             tasks=share.tasks,
             nodes=share.nodes,
             cpus_per_task=share.cpus_per_task,
@@ -102,12 +121,13 @@ class SlurmJob:
         be as before here, such as the prefixes and the binds of a container. Then an upgrade of the agent restarts no
         client.
         """
-        plain = replace(self, environment={}, first=True)
+        plain = replace(self, environment={}, first=True, image_file=None)
         return client_command.digest(plain.script(""), plain.options("x", "").arguments())
 
     @property
     def _allocation(self) -> Allocation:
-        return allocation(self.client, self.site.pods)
+        share = allocation(self.client, self.site.pods)
+        return replace(share, memory=None) if sets_memory(self.slurm.options) else share
 
     @property
     def _prefixes(self) -> tuple[str, ...]:
@@ -117,6 +137,14 @@ class SlurmJob:
     @property
     def _prepared(self) -> bool:
         return bool(self.slurm.modules or self.slurm.setup)
+
+    def _quote(self, word: str) -> str:
+        """Quotes a word for the shell. The outlet's address is read when the job starts, because the agent may move to
+        another node while the job is queued."""
+        if self.outlet and not self.first and word == f"--server={through_outlet(self.server, self.outlet).url}":
+            file = shlex.quote(str(self.folder / OUTLET))
+            return f'{shlex.quote(word.removesuffix(self.outlet))}"$(cat {file})"'
+        return shlex.quote(word)
 
     def _preparation(self) -> Iterator[str]:
         """Yields the lines that run before the client. The job ends if one of them fails."""
@@ -134,7 +162,8 @@ class SlurmJob:
 
     def _srun(self) -> list[str]:
         share = self._allocation
-        return ["srun", "--export=ALL", f"--ntasks={share.tasks}", f"--cpus-per-task={share.cpus_per_task}"]
+        srun = ["srun", "--export=ALL", f"--ntasks={share.tasks}", f"--cpus-per-task={share.cpus_per_task}"]
+        return srun if self.first else [*srun, "/bin/sh", "-c", FORWARD_NOTICE, "sh"]
 
     def _environment(self) -> dict[str, str]:
         site_variables = {**self.slurm.environment, **self.site.datasets[self.client.dataset].env}
@@ -186,7 +215,8 @@ class SlurmJob:
             if not self.first:
                 options = [container.NO_HOSTFS, *container.writable(slurm, self.folder), *options]
                 words = self._after_probe(words)
-            return container.command(slurm, self.client.image, options, words, self._prefixes)
+            image = slurm.container.images.get(self.client.image, self.image_file or f"docker://{self.client.image}")
+            return container.command(slurm, str(image), options, words, self._prefixes)
         return words
 
     def _after_probe(self, command: list[str]) -> list[str]:

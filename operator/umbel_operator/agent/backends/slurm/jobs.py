@@ -9,6 +9,8 @@ from pathlib import Path
 from umbel_operator.agent.backends.slurm.scheduler.base import BatchJob
 from umbel_operator.agent.backends.slurm.scheduler.job_status import REVOKED, JobPhase, job_status
 from umbel_operator.agent.backends.slurm.scheduler.options import JobOptions
+from umbel_operator.agent.settings.slurm import SlurmSettings
+from umbel_operator.agent.storage.image_files import ImageFile
 from umbel_operator.agent.values.client_records import ClientStart
 
 
@@ -32,6 +34,27 @@ class CancelJob:
 
     job: str
     signal: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class PullImage:
+    """An action that starts to pull an image, unless the pull has been started."""
+
+    file: ImageFile
+    slurm: SlurmSettings
+
+
+@dataclass(frozen=True, slots=True)
+class ImageState:
+    """What is known of an image that the agent has to pull."""
+
+    file: ImageFile
+    exists: bool = False
+    failed: bool = False
+
+    @property
+    def is_awaited(self) -> bool:
+        return not self.exists and not self.failed
 
 
 @dataclass(frozen=True, slots=True)

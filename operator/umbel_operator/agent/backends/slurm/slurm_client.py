@@ -20,8 +20,9 @@ from umbel.common.failure import MEMORY
 from umbel_operator.agent.backends.local import client_command, restarts
 from umbel_operator.agent.backends.local.actions import RecordStart
 from umbel_operator.agent.backends.local.folder_client import FolderClient
+from umbel_operator.agent.backends.slurm import stalling
 from umbel_operator.agent.backends.slurm.job import SlurmJob
-from umbel_operator.agent.backends.slurm.jobs import CancelJob, SlurmJobs, SubmitJob, job_name
+from umbel_operator.agent.backends.slurm.jobs import CancelJob, ImageState, PullImage, SlurmJobs, SubmitJob, job_name
 from umbel_operator.agent.backends.slurm.scheduler.base import BatchJob
 from umbel_operator.agent.backends.slurm.scheduler.job_status import (
     STOPPED,
@@ -33,6 +34,7 @@ from umbel_operator.agent.backends.slurm.scheduler.job_status import (
 )
 from umbel_operator.agent.decisions import time_limit
 from umbel_operator.agent.decisions.lifecycle import FINISHED
+from umbel_operator.agent.settings.sbatch_options import sets_memory
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.settings.slurm import SlurmSettings
 from umbel_operator.agent.storage.directory import ClientFolder
@@ -49,6 +51,7 @@ PENDING_TIMEOUT = "PendingTimeout"
 UNSEEN_SECONDS = 60.0  # how long a submitted job that is not in the queue may still appear there
 REFUSED_SECONDS = 300.0  # the pause before a refused job is submitted again
 POLL_SECONDS = 5.0  # the pause between two reconciles; `queue` decides when the scheduler is really asked
+LAUNCH_SECONDS = 1.0  # Slurm gives a job's start time in whole seconds
 TERM = "TERM"
 CANCEL_SECONDS = 60.0  # the pause before a cancellation is repeated
 # Ends that are not the client's fault. The next start follows without a growing pause.
@@ -79,6 +82,7 @@ class SlurmClient(FolderClient):
         self._jobs = jobs
         self._outlet = outlet
         self._agent_environment = environment
+        self.image: ImageState | None = None  # if the agent has to pull the client's image
 
     @property
     def _slurm(self) -> SlurmSettings:
@@ -117,10 +121,14 @@ class SlurmClient(FolderClient):
             environment=self._agent_environment,
             outlet=self._outlet,
         )
-        request = replace(request, earlier_state=self.earlier_state)
+        image_file = self.image.file.path if self.image is not None and self.image.exists else None
+        request = replace(request, earlier_state=self.earlier_state, image_file=image_file)
+        if start is not None:
+            start = self._follow_outlet(own_folder, start, request, draft)
         if start is not None and (
             start.stopping is not None
             or self.pause
+            or self._has_old_outlet(start)
             or client_command.is_outdated(start.digest, request.digest(), self._client, self._site)
         ):
             if not self._end_client(own_folder, draft):
@@ -143,6 +151,8 @@ class SlurmClient(FolderClient):
         if own_folder is not None and own_folder.report is not None:
             return not_ready(FINISHED, "the client knows that the job has ended")
         start = own_folder.start if own_folder is not None else None
+        if start is None and self.image is not None and self.image.is_awaited:
+            return not_ready(PENDING, "the agent is pulling the job's image")
         if start is None:
             return not_ready(PENDING, "the client is being submitted to the site's scheduler")
         if start.stopping is not None:
@@ -158,10 +168,17 @@ class SlurmClient(FolderClient):
         if status.phase is JobPhase.ENDED:
             return self._ended(job, status)
         if status.reason == RUNNING:
-            return without_gpu() if own_folder and own_folder.gpu_missing else ready(RUNNING, "the client runs")
+            return without_gpu() if own_folder and own_folder.gpu_missing else ready(RUNNING, self._running_message)
         return not_ready(status.reason, status.message)
 
     # ---- pieces
+
+    @property
+    def _running_message(self) -> str:
+        requests_memory = any("memory" in amounts for amounts in self._client.resources.values())
+        if requests_memory and sets_memory(self._slurm.options):
+            return "the client runs; the site file overrides the memory in spec.silos[].resources"
+        return "the client runs"
 
     def _ended(self, job: BatchJob | None, status: JobStatus) -> Diagnosis:
         words = f"{status.message}; it is submitted again"
@@ -169,12 +186,36 @@ class SlurmClient(FolderClient):
             return failed(status.reason, words, MEMORY)
         return (self._gave_up() if status.reason == "Refused" else None) or not_ready(status.reason, words)
 
+    def _follow_outlet(
+        self, own_folder: ClientFolder, start: ClientStart, request: SlurmJob, draft: Draft
+    ) -> ClientStart:
+        """Gives a start the outlet's new address if nothing else has changed, so that a queued job keeps its place."""
+        if not start.outlet or self._outlet in ("", start.outlet) or start.stopping is not None:
+            return start
+        as_submitted = replace(request, outlet=start.outlet).digest()
+        if client_command.is_outdated(start.digest, as_submitted, self._client, self._site):
+            return start
+        digest = client_command.start_digest(request.digest(), self._client, self._site)
+        start = replace(start, outlet=self._outlet, moved=self._now, digest=digest)
+        if not self._has_old_outlet(start):  # otherwise the start is outdated as it is recorded
+            draft.actions.append(RecordStart(own_folder.folder, start))
+        return start
+
+    def _has_old_outlet(self, start: ClientStart) -> bool:
+        """Whether the client runs, and has read the outlet's address before it changed."""
+        job = self._job(start)
+        if start.moved is None or job is None or job_status(job).phase in (JobPhase.QUEUED, JobPhase.ENDED):
+            return False
+        return job.started is None or job.started <= start.moved + LAUNCH_SECONDS
+
     def _continue(self, own_folder: ClientFolder, start: ClientStart, request: SlurmJob, draft: Draft) -> None:
         """Continues with a start that is still wanted. Behind an outlet, the server's address may change without a
         restart."""
         if start.server != request.server:
             start = replace(start, server=request.server)
             draft.actions.append(RecordStart(own_folder.folder, start))
+        if start.refused == stalling.TOO_SHORT:
+            return  # until its settings change
         if start.refused:
             self._submit_at(
                 start.started + REFUSED_SECONDS, own_folder, request, draft, before=start, failures=start.failures + 1
@@ -196,6 +237,13 @@ class SlurmClient(FolderClient):
             draft.actions.append(CancelJob(job.id))
             draft.recheck_in(REFUSED_SECONDS)
         elif status.phase is JobPhase.ENDED:
+            stalled = stalling.count_stalled(start, status.reason, own_folder.first_task, self._slurm)
+            start = replace(start, stalled=stalled)
+            if start.stalled >= stalling.MAX_STALLED:
+                given_up = replace(start, refused=stalling.TOO_SHORT, words=stalling.describe(self._slurm))
+                draft.actions.append(RecordStart(own_folder.folder, given_up))
+                draft.recheck_in(0.0)
+                return
             again = self._next_start(start, job, status)
             self._submit_at(again.at, own_folder, request, draft, before=start, failures=again.failures)
 
@@ -214,13 +262,26 @@ class SlurmClient(FolderClient):
         if due > self._now:
             draft.recheck_in(due - self._now)
         else:
-            self._submit(own_folder, request, draft, before.number + 1, failures)
+            self._submit(own_folder, request, draft, before.number + 1, failures, before.stalled)
 
-    def _submit(self, own_folder: ClientFolder, request: SlurmJob, draft: Draft, number: int, failures: int) -> None:
+    def _submit(
+        self, own_folder: ClientFolder, request: SlurmJob, draft: Draft, number: int, failures: int, stalled: int = 0
+    ) -> None:
+        if self.image is not None and self.image.is_awaited:
+            draft.actions.append(PullImage(self.image.file, self._slurm))
+            draft.recheck_in(POLL_SECONDS)
+            return
         token = f"{short_hash(self._client.job.uid, self._client.name, repr(self._now))}-{number}"
         digest = client_command.start_digest(request.digest(), self._client, self._site)
         start = ClientStart(
-            token=token, number=number, started=self._now, server=request.server, digest=digest, failures=failures
+            token=token,
+            number=number,
+            started=self._now,
+            server=request.server,
+            digest=digest,
+            failures=failures,
+            stalled=stalled,
+            outlet=self._outlet,
         )
         left = time_limit.seconds_left(self._site.policy, self.first_started, self._now)
         options = request.options(job_name(self._client.silo, token), self._jobs.comment(own_folder.folder), left)

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from umbel_operator.agent.settings.sbatch_options import MINUTE, site_fault
+from umbel_operator.agent.settings.sbatch_options import FLAGS, MINUTE, site_fault
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}\Z")
 COMMENT = re.compile(r"[A-Za-z0-9 ._:/=,@+-]{0,512}\Z")
@@ -22,7 +22,7 @@ class JobOptions:
         folder: A folder that is visible on every node.
         output: A file that is visible on every node.
         comment: Identifies the client to which the job belongs.
-        term_seconds: How long before the time limit TERM is sent, as precisely as the scheduler keeps time.
+        term_seconds: How long before the time limit ``signal`` is sent, as precisely as the scheduler keeps time.
         memory_mib: The memory of each node.
         site: The site file's options, without their leading dashes.
     """
@@ -33,6 +33,7 @@ class JobOptions:
     time_seconds: int
     comment: str = ""
     term_seconds: int = 180
+    signal: str = "TERM"
     tasks: int = 1
     nodes: int | None = None
     cpus_per_task: int = 1
@@ -64,7 +65,7 @@ class JobOptions:
         # shell of the user on the node to get the environment, and fails the node if the shell does not end in time.
         yield "--export=ALL"
         yield f"--time={-(-self.time_seconds // MINUTE)}"
-        yield f"--signal=TERM@{self.term_seconds}"
+        yield f"--signal={self.signal}@{self.term_seconds}"
         yield f"--ntasks={self.tasks}"
         if self.nodes is not None:
             yield f"--nodes={self.nodes}"
@@ -75,4 +76,7 @@ class JobOptions:
             typed = f"{self.gpu_type}:" if self.gpu_type else ""
             yield f"--gpus-per-task={typed}{self.gpus_per_task}"
         for name, value in sorted(self.site.items()):
-            yield f"--{name}={value}" if value else f"--{name}"
+            if value:
+                yield f"--{name}={value}"
+            elif name in FLAGS:
+                yield f"--{name}"

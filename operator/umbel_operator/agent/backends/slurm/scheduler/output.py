@@ -61,7 +61,7 @@ def submitted(text: str) -> str:
 
 def queue(text: str) -> list[BatchJob]:
     """Parses the output of squeue in `QUEUE_FORMAT`. The user's other jobs are left out if they cannot be parsed."""
-    *records, rest = text.split(RECORD)
+    *records, rest = re.sub(r"\ACLUSTER: .*\n", "", text).split(RECORD)  # --clusters adds this heading
     if rest.strip():
         raise NotUnderstood(f"squeue printed {rest[:200]!r}, which is not the end of a job")
     jobs: list[BatchJob] = []

@@ -34,13 +34,19 @@ class SlurmCommands:
 
     Args:
         environment: The agent's environment. The commands get only the variables that they need.
+        cluster: The cluster to which the site's options send the jobs, or "" for the local one.
     """
 
-    def __init__(self, environment: Mapping[str, str] | None = None, seconds: float = COMMAND_SECONDS) -> None:
+    def __init__(
+        self, environment: Mapping[str, str] | None = None, seconds: float = COMMAND_SECONDS, *, cluster: str = ""
+    ) -> None:
         given = os.environ if environment is None else environment
         self._environment = command.scrubbed(given)
         self._inherited = command.inherited(given)
         self._seconds = seconds
+        self._cluster = [f"--clusters={cluster}"] if cluster else []
+        # In a federation, another cluster may run the job. Without a federation, the option has no effect.
+        self._scope = self._cluster or ["--federation"]
 
     async def submit(self, script: str, options: JobOptions) -> str:
         try:
@@ -63,8 +69,8 @@ class SlurmCommands:
         raise _fault(done)
 
     async def queue(self) -> Sequence[BatchJob]:
-        # In a federation, another cluster may run the job. Without a federation, the option has no effect.
-        filters = ["--me", "--federation", "--noheader", "--states=all"]
+        # Without --all, an ordinary user does not see jobs in hidden partitions.
+        filters = ["--me", "--all", *self._scope, "--noheader", "--states=all"]
         arguments = ["squeue", *filters, f"--Format={output.QUEUE_FORMAT}"]
         done = await self._answer(arguments)
         if done.code:
@@ -78,7 +84,7 @@ class SlurmCommands:
         """Returns nothing if the site has no accounting, or if its command is not installed."""
         if not ids:
             return {}
-        filters = ["--federation", "--allocations", f"--jobs={','.join(map(_id, ids))}"]
+        filters = [*self._scope, "--allocations", f"--jobs={','.join(map(_id, ids))}"]
         form = ["--noheader", "--parsable2", f"--delimiter={output.FIELD}", f"--format={output.HISTORY_FORMAT}"]
         try:
             done = await self._run(["sacct", *filters, *form])
@@ -98,7 +104,7 @@ class SlurmCommands:
     async def cancel(self, id: str, signal: str = "") -> None:
         if signal and not signal.isalnum():
             raise Rejected(f"{signal!r} is not a signal; write it like TERM")
-        done = await self._answer(["scancel", *([f"--signal={signal}"] if signal else []), _id(id)])
+        done = await self._answer(["scancel", *self._cluster, *([f"--signal={signal}"] if signal else []), _id(id)])
         if done.code and not re.search(r"Invalid job id|already complet", done.err):
             raise _fault(done)
 

@@ -1,0 +1,37 @@
+"""Detects work that can never fit into the time limit of a Slurm job. Pure.
+
+A Slurm job has *stalled* if its client had a task from the start, reached the time limit, and neither delivered nor
+saved anything. The next one would do the same, and use up the site's compute time.
+"""
+
+from __future__ import annotations
+
+from umbel.client.reporting.first_task import seconds_waited
+from umbel_operator.agent.backends.slurm.scheduler.job_status import STOPPED
+from umbel_operator.agent.settings.slurm import SlurmSettings
+from umbel_operator.agent.values.client_records import ClientStart
+
+TOO_SHORT = "TimeLimitTooShort"
+MAX_STALLED = 2
+START_SHARE = 0.05  # a client that was idle for at most this share of the limit had its task from the start
+
+
+def count_stalled(start: ClientStart, reason: str, first_task: str, slurm: SlurmSettings) -> int:
+    """Returns how many Slurm jobs have stalled since the last progress, including the ended job of ``start``.
+
+    Args:
+        reason: Why that job has ended.
+        first_task: The client's record of its unfinished first task.
+    """
+    waited = seconds_waited(first_task, start.job)
+    if waited is None:
+        return 0
+    had_whole_limit = reason in ("TimeLimit", STOPPED) and waited <= START_SHARE * slurm.time_limit_seconds
+    return start.stalled + had_whole_limit
+
+
+def describe(slurm: SlurmSettings) -> str:
+    return (
+        f"the client's task did not fit into the time limit of {slurm.time_limit_seconds} s in {MAX_STALLED} Slurm "
+        "jobs, so no more are submitted; raise slurm.timeLimitSeconds in the site file and restart the agent"
+    )
