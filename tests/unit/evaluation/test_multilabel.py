@@ -103,3 +103,20 @@ def test_the_error_for_too_many_labels_states_the_true_limit(measure):
 def test_both_arrays_need_one_column_per_label(labels, scores):
     with pytest.raises(ValueError, match="a row for each example and a column for each label"):
         macro_auc(labels, scores)
+
+
+@pytest.mark.parametrize(("name", "expected"), [("precision", 1 / 3), ("recall", 1 / 2), ("f1", 2 / 5)])
+def test_the_labels_with_true_examples_count_whatever_is_predicted(name, expected):
+    """The first label has the precision 2/3 and the recall 1. The second is never predicted, and counts as 0. The other
+    two have no true example, and are left out although they are predicted."""
+    labels = [[1, 1, 0, 0], [1, 0, 0, 0], [0, 0, 0, 0]]
+    predictions = [[1, 0, 1, 1], [1, 0, 0, 0], [1, 0, 0, 0]]
+    assert getattr(metrics, name)(labels, predictions, multilabel=True) == pytest.approx(expected)
+
+
+@pytest.mark.parametrize(("true", "predicted", "is_published"), [(10, 100, False), (11, 100, True), (100, 3, True)])
+def test_a_label_is_rare_by_its_true_examples_and_not_by_its_predictions(true, predicted, is_published):
+    rows = np.arange(300)
+    labels, predictions = (np.column_stack([rows % 2, rows < count]) for count in (true, predicted))
+    record = release(split(partial(metrics.f1, multilabel=True), labels, predictions)).record
+    assert ("m" in record.external.metrics) == is_published
