@@ -116,17 +116,23 @@ LENGTHS: dict[str, tuple[str, str, str]] = {
 def _not_text(value: Any) -> Words:
     if isinstance(value, bool):
         return f"{shown(value)} is a boolean, as are yes, no, on and off in YAML", "put it in quotes"
-    if isinstance(value, dict | list | tuple):
-        return f"is {kind(value)}", "write a string"
-    return f"{shown(value)} is {kind(value)}", "put it in quotes"
+    if value is None:
+        return _describe(value), 'write a string, in quotes if it is "null" or "~"'
+    return _describe(value), "write a string" if isinstance(value, dict | list | tuple) else "put it in quotes"
+
+
+def _describe(value: Any, its_kind: str = "") -> str:
+    """Returns text like ``1 is a number``, or ``is a list`` for a value that is shown only as its kind."""
+    subject = "" if shown(value) == kind(value) else f"{shown(value)} "
+    return f"{subject}is {its_kind or kind(value)}"
 
 
 def _not_integer(value: Any) -> Words:
-    return f"{shown(value)} is {_plain_kind(value)}", "write an integer, without quotes or fraction"
+    return _describe(value, _plain_kind(value)), "write an integer, without quotes or fraction"
 
 
 def _not_number(value: Any) -> Words:
-    return f"{shown(value)} is {_plain_kind(value)}", "write a number, without quotes"
+    return _describe(value, _plain_kind(value)), "write a number, without quotes"
 
 
 def _plain_kind(value: Any) -> str:
@@ -147,7 +153,7 @@ WRONG_TYPE: dict[str, Callable[[Any], Words]] = {
     "int_parsing_size": _not_integer,
     "float_type": _not_number,
     "finite_number": lambda value: (f"{value} is not finite", "use a finite number"),
-    "bool_type": lambda value: (f"{shown(value)} is {kind(value)}", "write true or false"),
+    "bool_type": lambda value: (_describe(value), "write true or false"),
     "dict_type": _not_mapping,
     "mapping_type": _not_mapping,
     "model_type": _not_mapping,

@@ -102,6 +102,11 @@ REFUSED: list[tuple[dict[str, Any], str]] = [
     ({"metadata__name": "x" * 41}, "metadata.name: has 41 characters; use at most 40"),
     ({"metadata__name": REMOVED}, "metadata.name: is missing; add it: Name of the job"),
     ({"metadata__namespace": "a_b"}, "metadata.namespace: 'a_b' is not a DNS label"),
+    (
+        {"spec__results": {"subgroups": {"sex": ["f", None]}}},
+        "spec.results.subgroups.sex[1]: is nothing (null); write a",
+    ),
+    ({"spec__seed": [1]}, "spec.seed: is a list, not a number; write an integer"),
     ({"metadata__labels": {"a/b": 1}}, "metadata.labels[a/b]: 1 is a number; put it in quotes"),
     ({"spec__silos": [{**SILO, "name": "-a"}]}, "spec.silos[0].name: '-a' is not a DNS label"),
     ({"spec__silos": [{**SILO, "name": "a" * 64}]}, "spec.silos[0].name: has 64 characters; use at most 50"),
