@@ -51,9 +51,12 @@ def test_an_error_after_the_report_is_a_warning(capsys):
     assert "round" not in printed
 
 
-def test_a_failed_evaluation_can_be_resumed_with_corrected_data():
+def test_a_failed_evaluation_can_be_resumed_with_corrected_data(capsys):
     Path("a").write_text("z")
     assert "Failed: NothingEvaluated" in umbel(*RUN, fails=True)
     assert "The evaluation used" not in Path("run/report.html").read_text("utf-8")
     Path("a").write_text("y")
-    assert "Complete: evaluated 60 examples in 3 silos" in umbel("run", "--resume", "run")
+    assert run(["run", "--resume", "run"]) == 0
+    printed = "".join(capsys.readouterr())
+    assert "Complete: evaluated 60 examples in 3 silos" in printed
+    assert "failed" not in printed + Path("run/report.html").read_text("utf-8")

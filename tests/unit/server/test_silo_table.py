@@ -6,6 +6,7 @@ import json
 from pathlib import Path
 
 import pytest
+from unit.evaluation.releasing import make_job
 
 from umbel.common.failure import Failure
 from umbel.common.silo_rows import SiloRow, warnings
@@ -184,3 +185,23 @@ def test_the_step_from_the_preparation_to_the_training_is_no_lost_connection() -
         training.welcomed(A, session)
         training.left(A, session)
         assert training.rows("Gathering")[0].state == state
+
+
+@pytest.mark.parametrize(("fails_again", "expected"), [(False, ""), (True, "Code")])
+def test_a_resumed_evaluation_job_reports_only_its_second_evaluation(fails_again: bool, expected: str) -> None:
+    evaluation_job = make_job(3)
+    table = SiloTable(evaluation_job, {})
+    table.failed("a", EVALUATION, KEY_ERROR)
+    table.evaluated("b")
+    table.close_evaluation()
+    table = SiloTable(evaluation_job, table.state())
+    if fails_again:  # as a script can after its `report`
+        table.gave_up("a", KEY_ERROR)
+    for silo in "abc":
+        table.evaluated(silo)
+    table.close_evaluation()
+    assert [(row.failure, row.rounds) for row in table.rows("Complete")] == [
+        (expected, "All"),
+        ("", "All"),
+        ("", "All"),
+    ]

@@ -92,6 +92,9 @@ class SiloTable:
         self.with_other_code = set(given.get("otherCode", ()))  # those whose copy has differed from the image's
         self._joined = set(given.get("joined", ()))
         self._ever_failed = {name: Failure(**failure) for name, failure in given.get("failed", {}).items()}
+        # An evaluation job asks again only if it has published nothing, so a second evaluation replaces the first.
+        self._evaluates_once = job is not None and job.spec.only_evaluates
+        self._failed_before_start = set(self._ever_failed)
         self._sessions: dict[str, int] = {}  # the newest one of each connected silo
         self._left: set[str] = set()  # those that have had a session with this process
         # A client learns from its first session that the preparation is over. It then reconnects in order to train.
@@ -140,7 +143,7 @@ class SiloTable:
         """The silo's client has ended, because it cannot take part. That holds until the silo joins again."""
         if self._listed:
             self._gave_up[silo] = failure.shared(self._takes_exceptions)
-            self._ever_failed[silo] = self._gave_up[silo]
+            self._note_failure(silo, self._gave_up[silo])
 
     def failed(self, silo: str, kind: str, failure: Failure) -> None:
         if self._listed:
@@ -148,7 +151,11 @@ class SiloTable:
             streak.last = failure.shared(self._takes_exceptions)
             streak.failed = streak.failed + 1
             streak.good = 0
-            self._ever_failed[silo] = streak.last
+            self._note_failure(silo, streak.last)
+
+    def _note_failure(self, silo: str, failure: Failure) -> None:
+        self._ever_failed[silo] = failure
+        self._failed_before_start.discard(silo)
 
     def succeeded(self, silo: str, kind: str) -> None:
         if self._listed:
@@ -180,9 +187,12 @@ class SiloTable:
         self.succeeded(silo, EVALUATION)
         if silo in self._test_silos:
             self._tested.add(silo)
+        if self._evaluates_once and silo in self._failed_before_start:
+            self._ever_failed.pop(silo, None)
 
     def close_evaluation(self) -> None:
-        self._tests = self._tests.after(frozenset(self._tested))
+        earlier = Attendance() if self._evaluates_once else self._tests
+        self._tests = earlier.after(frozenset(self._tested))
         self._tested = set()
 
     def release(self) -> None:
