@@ -9,9 +9,13 @@ from typing import Any
 import numpy as np
 import pytest
 import torch
+import yaml
 from contexts import make_context
+from manifests import job_manifest
+from safetensors.numpy import save_file
 
 import umbel.torch
+from umbel.cli.main import run as run_command
 from umbel.frameworks.torch.managed_module import ManagedModule
 from umbel.privacy.dp_sgd import DpSgd
 from umbel.script.loop_run import LoopRun
@@ -20,6 +24,26 @@ from umbel.script.messages import ScriptTask
 from .played_silo import PlayedSilo
 
 pytestmark = [pytest.mark.frameworks, pytest.mark.essential]
+
+IGNORED = "has other values for 'binary.pos_weight', 'classes.weight', which are ignored"
+CLIENT = """
+import torch
+import umbel.torch
+
+class Model(torch.nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.logit = torch.nn.Parameter(torch.zeros(1))
+        self.loss = torch.nn.BCEWithLogitsLoss(pos_weight=torch.ones(1))
+
+def train(model, batches):
+    for labels in batches:
+        model.loss(model.logit.expand(20), labels).backward()
+        torch.optim.SGD(model.parameters(), lr=1).step()
+
+loader = torch.utils.data.DataLoader(torch.ones(20), batch_size=20)
+app = umbel.torch.federate(Model, train, lambda model, batches: {"loss": len(list(batches))}, lambda ctx: (loader,) * 2)
+"""
 
 
 class Network(torch.nn.Module):
@@ -77,6 +101,13 @@ def test_with_opacus_they_are_replaced_with_a_notice(tmp_path: Path, monkeypatch
     assert "'binary.pos_weight', 'classes.weight'" in "".join(silo.remarks)
 
 
+@pytest.mark.parametrize(("own", "notices"), [(19, 1), (1, 0)])
+def test_a_script_is_told_that_a_checkpoints_class_weights_are_ignored(tmp_path: Path, own: int, notices: int) -> None:
+    silo = train_one_round(Network(weight=own), tmp_path, starts_from_file=True)
+    assert silo.model["logit"].item() == own / 2
+    assert [IGNORED in text for text in silo.remarks] == [True] * notices
+
+
 def test_private_class_weights_come_from_the_silos_state(tmp_path: Path) -> None:
     assert train_one_round(Network(weight=19), tmp_path, local_parameters=["binary.*"]).model["logit"].item() == 0.5
 
@@ -107,6 +138,24 @@ def test_a_client_trains_with_its_own_class_weights_and_does_not_send_them() -> 
     app = umbel.torch.federate(Network(weight=19), train, lambda module, batches: {}, lambda ctx: (loader, loader))
     sent = app.fit(initial_model(), make_context(round=1)).parameters
     assert (sent["logit"].item(), sent["binary.pos_weight"].item()) == (9.5, 1)
+
+
+@pytest.mark.parametrize(("in_file", "notices"), [(19, 1), (1, 0)])
+def test_a_simulated_client_is_told_that_a_checkpoints_class_weights_are_ignored(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], in_file: int, notices: int
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("weighted.py").write_text(CLIENT)
+    save_file({"logit": np.zeros(1, np.float32), "loss.pos_weight": np.float32([in_file])}, "start.safetensors")
+    spec = {
+        "app": {"client": "weighted:app"},
+        "model": {"initial": {"from": "Checkpoint", "uri": "start.safetensors"}},
+        "rounds": {"total": 2},
+        "silos": [{"name": name, "dataset": name} for name in "abc"],
+    }
+    Path("job.yaml").write_text(yaml.safe_dump(job_manifest("weights", spec)))
+    assert run_command(["simulate", "job.yaml", "--out", "run"]) == 0
+    assert "".join(capsys.readouterr()).count("other values for 'loss.pos_weight', which are ignored") == notices
 
 
 def test_under_dp_sgd_a_client_gets_the_jobs_class_weights() -> None:

@@ -159,6 +159,9 @@ class ScriptModel:
         if task.kind == "train" and task.round == 1 and not (self.was_loaded() or task.starts_from_file):
             arrays = check_buffers(arrays, self.weights, self._client)
         self.weights.set(arrays)
+        if task.starts_from_file and not self.was_loaded():
+            for remark in self.weights.compare_own_values():
+                self._client.remark(*remark)
         self._task_digest = self._client.task.digest
         self.loaded_digest = self.weights.digest()
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import torch
 
-from umbel.frameworks.torch.loss_weights import find_loss_weights, select_kept
+from umbel.frameworks.torch.loss_weights import compare_with_checkpoint, find_loss_weights, select_kept
 from umbel.frameworks.torch.optimizer_steps import OptimizerSteps
 from umbel.frameworks.torch.tensors import as_received, as_sent, group_tied_names, refuse_sharded, unwrapped_state_dict
 from umbel.script.errors import ScriptError
@@ -50,6 +50,9 @@ class TorchWeights(Weights):
 
     def keep_own_values(self, local_parameters: Sequence[str]) -> None:
         self.own_names = select_kept(self._loss_weights, local_parameters)
+
+    def compare_own_values(self) -> Collection[Remark]:
+        return compare_with_checkpoint(self._find_tensors(), self._received)
 
     def find_plain_buffers(self) -> Collection[str]:
         statistics = {

@@ -76,6 +76,10 @@ class Weights(ABC):
     def keep_own_values(self, local_parameters: Sequence[str]) -> None:  # noqa: B027  # only torch has such tensors
         """Chooses `own_names`. Call it before the first `set`."""
 
+    def compare_own_values(self) -> Collection[Remark]:
+        """Returns a notice if `set` was given a checkpoint with other values for `own_names`."""
+        return ()
+
     def find_plain_buffers(self) -> Collection[str]:
         """Returns the names of the buffers, except for the running statistics of normalization layers."""
         return ()

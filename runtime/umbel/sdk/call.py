@@ -25,7 +25,7 @@ RUNNING_WORKERS = Remark(
 
 
 class ScriptJob(Protocol):
-    """The part of `umbel.core.task_batch.JoinedJob` that a script's client reads."""
+    """The part of `umbel.core.task_batch.JoinedJob` that a script's client and the adapters read."""
 
     @property
     def model(self) -> Layout: ...

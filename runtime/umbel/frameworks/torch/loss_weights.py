@@ -12,9 +12,15 @@ from collections.abc import Mapping, Sequence
 import torch
 from torch.nn.modules.loss import _Loss  # the losses have no public base class
 
+from umbel.sdk.reported_metrics import Remark
 from umbel.tensors.layout import matches
 
 ATTRIBUTES = ("weight", "pos_weight")
+TOLERANCE = 0.01  # relative; a checkpoint in bfloat16 has rounded the weights
+IGNORED = (
+    "the checkpoint in spec.model.initial has other values for {}, which are ignored because each silo keeps its own "
+    "class weights; to use the checkpoint's values, pass them to the loss in your code"
+)
 
 
 def find_loss_weights(module: torch.nn.Module, tensors: Mapping[str, torch.Tensor]) -> set[str]:
@@ -38,3 +44,13 @@ def select_kept(names: set[str], local_parameters: Sequence[str]) -> set[str]:
     if "opacus" in sys.modules:
         return set()
     return {name for name in names if not matches(name, local_parameters)}
+
+
+def compare_with_checkpoint(own: Mapping[str, torch.Tensor], received: Mapping[str, torch.Tensor]) -> list[Remark]:
+    """Returns a notice if any of the ``received`` class weights differ from the silo's own, which replace them."""
+    names = [repr(name) for name in sorted(received) if not _are_close(own[name], received[name])]
+    return [Remark("ignored class weights", IGNORED.format(", ".join(names)))] if names else []
+
+
+def _are_close(own: torch.Tensor, received: torch.Tensor) -> bool:
+    return own.shape == received.shape and torch.allclose(own, received.to(own), rtol=TOLERANCE)

@@ -16,7 +16,7 @@ from umbel.frameworks.common.arguments import build
 from umbel.frameworks.common.model_settings import read_settings
 from umbel.frameworks.inferred.torch.kept_optimizers import KeptOptimizers
 from umbel.frameworks.inferred.torch.script_state import ScriptState
-from umbel.frameworks.torch.loss_weights import find_loss_weights, select_kept
+from umbel.frameworks.torch.loss_weights import compare_with_checkpoint, find_loss_weights, select_kept
 from umbel.frameworks.torch.module_snapshot import FrozenSample, ModuleSnapshot, OriginalTensor, is_frozen
 from umbel.frameworks.torch.tensors import (
     as_received,
@@ -137,6 +137,10 @@ class ManagedModule:
                     # The silo's own values are still loaded, because all ranks take part in loading each tensor.
                     array = as_sent(self._tensors[name]).copy()
                 self._load_tensor(name, array)
+        if call.job and call.job.starts_from_file:
+            keys = {name: key for name, key in self._keys.items() if name in kept and key is not None}
+            received = {name: as_received(parameters[key], self._tensors[name]) for name, key in keys.items()}
+            call.report.add(*compare_with_checkpoint(self._tensors, received))
 
     def _load_tensor(self, name: str, array: Any) -> None:
         self._tensors[name].copy_(self._convert_and_check(name, array))
