@@ -18,6 +18,11 @@ from umbel.sdk.pooled import MEAN, Pooled
 
 UNBOUNDED = (-math.inf, math.inf)
 
+# Keys of a metric's details.
+OWN_COUNT = "examplesWithValue"
+FEWER_EXAMPLES = "fewerExamples"  # in place of a count that is hidden
+CAVEATS = ("labels", "omittedLabels", "clipped", "moreValues", "noInterval", OWN_COUNT, FEWER_EXAMPLES)
+
 
 @dataclass
 class MetricTotal:
@@ -122,8 +127,8 @@ class MetricTotal:
             return {}
         reveals_nothing = evaluated - self.examples >= min_count and self.members == silos
         if reveals_nothing and get_kind(*self.kinds).is_additive:
-            return {"examplesWithValue": self.examples}
-        return {"fewerExamples": True}
+            return {OWN_COUNT: self.examples}
+        return {FEWER_EXAMPLES: True}
 
     def choose_interval(self, name: str, value: float, details: Mapping[str, Any]) -> list[float]:
         """Returns the interval to publish with the value, given its `details`; [] if there is none."""
@@ -151,5 +156,4 @@ def accuracy_interval(name: str, value: float, examples: int) -> list[float]:
 
 def without_figures(details: Mapping[str, Any]) -> Details:
     """Returns the further statistics and the caveats among a metric's details, without its interval and counts."""
-    keys = ("statistics", "labels", "omittedLabels", "clipped", "moreValues", "examplesWithValue", "fewerExamples")
-    return {key: details[key] for key in (*keys, "noInterval") if key in details}
+    return {key: details[key] for key in ("statistics", *CAVEATS) if key in details}

@@ -10,6 +10,8 @@ average precision, whose values and intervals tell how many examples each class 
 
 That is complementary suppression. If silo A withholds its 2 positives, then 50 in all, 30 in B and 18 in C would reveal
 them. So the smaller one of B and C withholds its count too.
+
+Everything that the test silos publish then passes through `umbel.aggregation.partial_metrics`.
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from umbel.aggregation.metric_total import without_figures
+from umbel.aggregation.partial_metrics import can_be_partial, coarsen_evaluation, find_close_counts, hide_own_counts
 from umbel.aggregation.release import BELOW_MIN_EXAMPLES, Floors, Reducer, ReleasedMetrics, Releaser
 from umbel.aggregation.subgroup_rows import LevelCensus, plan_rows, publish_rows
 from umbel.common.baselines import BaselineMetrics
@@ -33,7 +36,7 @@ if TYPE_CHECKING:  # a client imports this module, and starts without pydantic
 
 
 class EvaluationSums:
-    """The sums of one evaluation.
+    """The sums of one evaluation. Read its results only after the last silo has been added.
 
     Attributes:
         training: The pooled sums of the training silos.
@@ -64,8 +67,10 @@ class EvaluationSums:
             role = "Evaluate" if is_test else "Train"
             released = self._release(silo_sums, min_cohort=1)
             self._by_silo[silo] = {"role": role, **_summarize(released, silo_sums)}
-            if is_test and len(self._spec.silos) == 1:  # its results stand for the pooled ones, but have no curves
+            if is_test:
                 details = {name: without_figures(full) for name, full in released.pooled.items()}
+                if len(self._spec.silos) > 1:  # otherwise its results stand for the pooled ones
+                    details = _without_counts(details)
                 self._by_silo[silo] |= {"kinds": _get_kinds(released, silo_sums), "pooled": details}
             self._class_metrics |= _find_class_metrics(silo_sums)
             self._withheld |= {(role, name) for name in _find_rare_class_metrics(silo_sums, min_examples) - small}
@@ -80,11 +85,36 @@ class EvaluationSums:
 
     def by_silo(self) -> dict[str, dict[str, Any]]:
         """Returns each silo's results, by its name; {} unless the job asks for them."""
+        return deepcopy(self._published["bySilo"])
+
+    def external(self) -> dict[str, Any]:
+        """Returns how many test silos have evaluated and are missing, with their pooled results; {} without any."""
+        return self._published["external"]
+
+    def subgroups(self) -> dict[str, Any]:
+        """Returns the rows of each variable of spec.results.subgroups, or why it is withheld."""
+        return self._published["subgroups"]
+
+    @property
+    def released_external(self) -> ReleasedMetrics:
+        """The test silos' pooled metrics, with the values of `external`."""
+        published = self.external()
+        return replace(self._exact_external, values=published.get("metrics", {}), pooled=published.get("pooled", {}))
+
+    @cached_property
+    def _published(self) -> dict[str, dict[str, Any]]:
+        by_silo = self._suppress_by_silo()
+        return coarsen_evaluation(
+            {"bySilo": by_silo, "external": self._summarize_external(), "subgroups": self._merge_subgroups(by_silo)}
+        )
+
+    def _suppress_by_silo(self) -> dict[str, dict[str, Any]]:
+        """Returns each silo's results after complementary suppression."""
         results = deepcopy(dict(sorted(self._by_silo.items())))
         for silo in self._choose_complementary_silos():
-            for name in self._class_metrics:
-                results[silo]["metrics"].pop(name, None)
-                results[silo]["intervals"].pop(name, None)
+            for table in ("metrics", "intervals", "kinds", "pooled"):
+                for name in self._class_metrics:
+                    results[silo].get(table, {}).pop(name, None)
         return results
 
     def _choose_complementary_silos(self) -> set[str]:
@@ -100,16 +130,14 @@ class EvaluationSums:
         return chosen
 
     @cached_property
-    def released_external(self) -> ReleasedMetrics:
-        """The test silos' pooled metrics. Read it only after the last of them has been added."""
+    def _exact_external(self) -> ReleasedMetrics:
         return self._release(self._external, min_cohort=self._spec.privacy.min_cohort)
 
-    def external(self) -> dict[str, Any]:
-        """Returns how many test silos have evaluated and are missing, with their pooled results; {} without any."""
+    def _summarize_external(self) -> dict[str, Any]:
         if not self._test_silos:
             return {}
         sums = self._external
-        released = self.released_external
+        released = self._exact_external
         results = {"silos": sums.members, "missing": len(self._test_silos) - sums.members, **_summarize(released, sums)}
         if released.values:
             results["kinds"] = _get_kinds(released, sums)
@@ -123,17 +151,16 @@ class EvaluationSums:
         names = [name for name in released.pooled if get_kind(*self.training.sums[name].kinds).omits_silos]
         return _count_omitted(self.training, names)
 
-    def subgroups(self) -> dict[str, Any]:
-        """Returns the rows of each variable of spec.results.subgroups, or why it is withheld."""
+    def _merge_subgroups(self, by_silo: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
         spec = self._spec
         if not (spec.results.subgroups and self._external.members):
             return {}
         sums = self._external
         min_cohort = spec.privacy.min_cohort
-        published: Iterable[str] = self.released_external.values
+        published: Iterable[str] = self._exact_external.values
         if spec.results.by_silo and len(spec.silos) == 1:  # that silo has consented to results under its name
             min_cohort = 1
-            published = [name for result in self.by_silo().values() for name in result["metrics"]]
+            published = [name for result in by_silo.values() for name in result["metrics"]]
         plans = sums.row_plans
         if plans is None:
             # These are the metrics that a secure sum would have had, so that both publish the same rows.
@@ -160,12 +187,17 @@ class EvaluationSums:
             name: sums.sums[name].describe_coverage(sums.examples, silos=sums.members, min_count=min_examples)
             for name in released.pooled.keys() - rare
         }
+        pooled = {name: {**details, **coverage[name]} for name, details in released.pooled.items() if name not in rare}
+        values = {name: value for name, value in released.values.items() if name not in rare}
+        partial_counts = {
+            name: sums.sums[name].examples
+            for name in values
+            if sums.sums[name].examples < sums.examples and can_be_partial(*sums.sums[name].kinds)
+        }
         return replace(
             released,
-            values={name: value for name, value in released.values.items() if name not in rare},
-            pooled={
-                name: {**details, **coverage[name]} for name, details in released.pooled.items() if name not in rare
-            },
+            values=values,
+            pooled=hide_own_counts(pooled, find_close_counts(partial_counts, min_examples)),
             reasons={**released.reasons, **dict.fromkeys(rare, BELOW_MIN_EXAMPLES)},
         )
 
@@ -177,6 +209,14 @@ def _summarize(released: ReleasedMetrics, sums: Reducer) -> dict[str, Any]:
         if interval := sums.sums[name].choose_interval(name, value, released.pooled.get(name, {})):
             intervals[name] = interval
     return {"examples": released.examples, "metrics": released.values, "intervals": intervals}
+
+
+def _without_counts(details: Mapping[str, Mapping[str, Any]]) -> dict[str, dict[str, Any]]:
+    """Removes a silo's counts of examples and labels. Subtracted from the pooled ones, they could give a hidden one."""
+    return {
+        name: {key: value for key, value in found.items() if key not in ("labels", "omittedLabels")}
+        for name, found in hide_own_counts(details, details.keys()).items()
+    }
 
 
 def _get_kinds(released: ReleasedMetrics, sums: Reducer) -> dict[str, str]:

@@ -10,6 +10,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import Any
 
+from umbel.aggregation.partial_metrics import PARTIAL, coarsen_stored_evaluation
 from umbel.aggregation.release import ReleasedMetrics
 from umbel.core.round_record import RoundRecord
 
@@ -35,7 +36,7 @@ class PublishedMetrics:
     def __init__(self, saved: Mapping[str, Any]) -> None:
         self.values: Mapping[str, float] = saved.get("published", {})
         evaluated = [record for record in saved.get("board", {}).get("rounds", ()) if record["evaluate"]]
-        self._previous: Mapping[str, Any] = evaluated[-1] if evaluated else {}
+        self._previous: Mapping[str, Any] = coarsen_stored_evaluation(evaluated[-1]) if evaluated else {}
 
     def find_kept(self, record: RoundRecord) -> list[str]:
         """Returns the names that keep their values from the round before, given the record of a new evaluation."""
@@ -81,6 +82,10 @@ def _merge_results(new: Mapping[str, Any], previous: Mapping[str, Any], names: C
             merged[key] = _replace_entries(merged.get(key, {}), previous.get(key, {}), kept)
     if kept:
         merged[KEPT_EXAMPLES] = previous["examples"]
+        merged["keptMetrics"] = sorted(kept)
+    partial = (set(merged.pop(PARTIAL, ())) - kept) | (set(previous.get(PARTIAL, ())) & kept)
+    if partial:
+        merged[PARTIAL] = sorted(partial)
     return merged
 
 

@@ -36,7 +36,9 @@ def explain_withheld(job: FederatedJob, record: RoundRecord, reasons: Mapping[st
     if not is_pooled:
         published = {name for results in record.by_silo.values() for name in results["metrics"]}
     # Every job has the loss, whether or not its author wants it.
-    wanted = {metric.name for metric in spec.metrics if metric.name != LOSS or LOSS in reasons} or {LOSS}
+    wanted = {metric.name for metric in spec.metrics} - {LOSS}
+    if LOSS in reasons or not wanted:
+        wanted.add(LOSS)
     for name in wanted - published - causes.keys():
         reason = reasons.get(name, BELOW_MIN_COHORT)
         causes[name] = THRESHOLDS[reason] if is_pooled else IN_NO_SILO

@@ -13,7 +13,7 @@ from umbel.report.metric_notes import list_caveats
 from umbel.report.models import name_model, select_results
 from umbel.report.parts import section, table
 from umbel.report.records import Record, SiloResults
-from umbel.report.validation.estimates import choose_decimals, estimate_lines
+from umbel.report.validation.estimates import choose_decimals, estimate_lines, format_count
 
 TEST_SILOS_NOTE = "In this job, test silos have neither trained the model nor helped choose it."
 CELLS_NOTE = (
@@ -52,14 +52,19 @@ def _list_results(record: Record) -> list[tuple[str, SiloResults]]:
     results: list[tuple[str, SiloResults]] = list(record.by_silo.items())
     if record.evaluate:
         intervals = {name: found["interval"] for name, found in record.pooled.items() if "interval" in found}
-        examples = record.evaluation.get("examples")
-        kept_examples = record.evaluation.get("keptExamples")
-        total = kept_examples if ACCURACY in record.kept_metrics else examples
+        pooled = SiloResults(
+            role="Train",
+            examples=record.evaluation.get("examples"),
+            metrics=record.evaluate,
+            intervals=intervals,
+            kept_metrics=record.kept_metrics,
+            kept_examples=record.evaluation.get("keptExamples"),
+        )
+        total = pooled.count_examples(ACCURACY)
         # The record has the examples of all silos, so they are the accuracy's only if every silo has reported one.
         reported = [ACCURACY in own.metrics for own in record.by_silo.values() if own.role == "Train"]
         if total and ACCURACY in record.evaluate and all(reported) and not record.noise:
             intervals[ACCURACY] = accuracy_interval(ACCURACY, record.evaluate[ACCURACY], total)
-        pooled = SiloResults("Train", examples, record.evaluate, intervals, kept_examples=kept_examples)
         results.append((POOLED, pooled))
     if record.external and record.external.metrics:
         results.append((POOLED, record.external))
@@ -97,17 +102,16 @@ def rows_of(record: Record, initial: Record | None = None) -> list[list[str]]:
                 titles[key] = title.format(metric=name)
     rows = [["silo", "role", "examples", *titles.values()]]
     for silo, own in results:
-        examples = _describe_examples(own, record.kept_metrics)
+        examples = _describe_examples(own)
         rows.append([silo, ROLES.get(own.role, own.role), examples, *(_cell(own, name) for name in titles)])
     return rows
 
 
-def _describe_examples(results: SiloResults, kept_metrics: Sequence[str]) -> str:
+def _describe_examples(results: SiloResults) -> str:
     """Returns a text such as "150", or "150 (auc, loss: 200)" if metrics of the round before have another count."""
-    text = "–" if results.examples is None else f"{results.examples:,}"
-    if results.kept_examples in (None, results.examples):
-        return text
-    return f"{text} ({', '.join(name for name in kept_metrics if name in results.metrics)}: {results.kept_examples:,})"
+    others = [name for name in sorted(results.metrics) if results.count_examples(name) != results.examples]
+    text = format_count(results.examples)
+    return f"{text} ({', '.join(others)}: {format_count(results.count_examples(others[0]))})" if others else text
 
 
 def _cell(found: SiloResults, name: str) -> str:
@@ -115,9 +119,12 @@ def _cell(found: SiloResults, name: str) -> str:
         return f"{found.baselines[name]:.4g}"
     if name not in found.metrics:
         return "–"
+    value = found.metrics[name]
     ends = found.intervals.get(name, ())
-    interval = " to ".join(f"{end:.{choose_decimals(*ends)}f}" for end in ends)
-    return f"{found.metrics[name]:.4g}" + (f" [{interval}]" if interval else "")
+    if not ends:
+        return f"{value:.4g}"
+    decimals = choose_decimals(value, ends, is_partial=name in found.partial)
+    return f"{value:.4g} [{ends[0]:.{decimals}f} to {ends[1]:.{decimals}f}]"
 
 
 def _title(record: Record, model: str) -> str:
@@ -132,8 +139,7 @@ def name_table(record: Record, records: Sequence[Record]) -> str:
 
 
 def explain_table(record: Record) -> str:
-    has_test_silos = record.external or any(own.role == "Evaluate" for own in record.by_silo.values())
-    notes = [TEST_SILOS_NOTE, CELLS_NOTE] if has_test_silos else [CELLS_NOTE]
+    notes = [TEST_SILOS_NOTE, CELLS_NOTE] if record.external or record.test_silos else [CELLS_NOTE]
     return " ".join([*notes, *(f"Note that {text}." for text in list_caveats(record))])
 
 

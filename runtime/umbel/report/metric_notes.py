@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
 
+from umbel.aggregation.metric_total import FEWER_EXAMPLES, OWN_COUNT
 from umbel.report.records import Record
 from umbel.sdk.metric_kinds.histogram import TOLERANCE
 from umbel.sdk.metric_kinds.numbers import Concordance
@@ -12,6 +13,11 @@ from umbel.sdk.metric_kinds.numbers import Concordance
 POOLED = "pooled"
 MEAN_OVER_SILOS = "mean over silos"
 CLIPPED = "lies outside its range in spec.metrics, so it was clipped and has no interval"
+PARTIAL = (
+    "only rounded values and intervals, without curves, counts or calibration, where examples lack a value. Exact "
+    "results could reveal those patients' outcomes. Report all metrics on the same patients, and use by_subgroup for "
+    "subgroups"
+)
 
 
 def label_metrics(records: Sequence[Record], model_record: Mapping[str, Any] | None = None) -> dict[str, str]:
@@ -38,7 +44,9 @@ def describe_labels(labels: Mapping[str, str]) -> list[str]:
     return [f"{openings[label]}: {listed}." for label, listed in names.items() if listed]
 
 
-def describe_caveats(pooled: Mapping[str, Mapping[str, Any]], omitted: Mapping[str, int]) -> Iterator[str]:
+def describe_caveats(
+    pooled: Mapping[str, Mapping[str, Any]], omitted: Mapping[str, int], with_interval: Collection[str] = ()
+) -> Iterator[str]:
     """Yields a notice for each metric that leaves out silos or labels, lacks details, or may have changed."""
     for name, silos in omitted.items():
         yield f"the pooled {name} omits {silos} silo{'s' * (silos > 1)} with too few examples or no value for it"
@@ -46,15 +54,15 @@ def describe_caveats(pooled: Mapping[str, Mapping[str, Any]], omitted: Mapping[s
         if details.get("omittedLabels"):
             count = f"{details['omittedLabels']} of {details['labels']} labels"
             yield f"{name} leaves out {count}, for lack of positive or of negative examples in any silo"
-        if "examplesWithValue" in details:
-            yield f"only {details['examplesWithValue']:,} of the examples have a value for {name}"
-        if details.get("fewerExamples") and name not in omitted:
+        if OWN_COUNT in details:
+            yield f"only {details[OWN_COUNT]:,} of the examples have a value for {name}"
+        if details.get(FEWER_EXAMPLES) and name not in omitted:
             yield f"some of the examples have no value for {name}, but are included in its number of examples"
         if details.get("clipped"):
             yield f"{name} {CLIPPED}"
         if "noInterval" in details:
             yield f"{name} has no interval: {details['noInterval']}"
-        if details.get("moreValues"):
+        if details.get("moreValues") and name not in with_interval:  # an accuracy has one all the same
             yield (
                 f"the values of {name} give no interval, curve or calibration, because a silo has more of them than "
                 "the number of examples that it has reported"
@@ -69,11 +77,16 @@ def describe_caveats(pooled: Mapping[str, Mapping[str, Any]], omitted: Mapping[s
 def list_caveats(record: Record) -> list[str]:
     """Returns the notices about one evaluation, in the training silos and in the test silos."""
     notices = list(describe_caveats(record.pooled, record.omitted))
-    if record.external:
-        where = "" if record.is_of_evaluation_job else "in the test silos, "
-        notices += (where + text for text in describe_caveats(record.external.pooled, record.external.omitted))
-    for own in record.by_silo.values():  # only a job's single silo has these details
-        notices += describe_caveats(own.pooled, omitted={})
+    where = "" if record.is_of_evaluation_job else "in the test silos, "
+    pooled = record.external
+    of_pooled = list(describe_caveats(pooled.pooled, pooled.omitted, pooled.intervals)) if pooled else []
+    notices += (where + text for text in of_pooled)
+    for silo, own in record.test_silos.items():
+        place = f"in {silo}, " if len(record.by_silo) > 1 else ""
+        of_silo = describe_caveats(own.pooled, omitted={}, with_interval=own.intervals)
+        notices += (place + text for text in of_silo if text not in of_pooled)
+    if names := sorted({name for own in filter(None, (pooled, *record.test_silos.values())) for name in own.partial}):
+        notices.append(f"{where}{', '.join(names)} {'has' if len(names) == 1 else 'have'} {PARTIAL}")
     notices += _find_missing_variances(record)
     return list(dict.fromkeys(notices))
 

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+from umbel.aggregation.partial_metrics import PARTIAL, coarsen_stored_evaluation
 from umbel.core.round_record import PHASES
 from umbel.errors import CliError
 
@@ -43,7 +44,9 @@ class SiloResults:
         kinds: The kind of each metric, which is empty for a mean over silos. Releases before 0.9 stored none.
         pooled: The curves and further statistics of each pooled metric.
         omitted: How many of the ``silos`` are not behind a metric.
-        kept_examples: The number of examples behind the record's ``kept_metrics``.
+        partial: The metrics that cover fewer than all examples, and so are rounded.
+        kept_metrics: The metrics that a closing round has kept from the round before.
+        kept_examples: The number of examples in that round.
     """
 
     role: str
@@ -56,10 +59,18 @@ class SiloResults:
     kinds: Mapping[str, str] = field(default_factory=dict)
     pooled: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     omitted: Mapping[str, int] = field(default_factory=dict)
+    partial: Sequence[str] = ()
+    kept_metrics: Sequence[str] = ()
     kept_examples: int | None = None
 
+    def count_examples(self, metric: str) -> int | None:
+        """Returns the size of the evaluation that has measured this metric, with any examples that lack a value."""
+        return self.kept_examples if metric in self.kept_metrics else self.examples
+
     @classmethod
-    def parse(cls, data: Mapping[str, Any]) -> SiloResults:
+    def parse(cls, data: Mapping[str, Any], kept_by_round: Sequence[str] = ()) -> SiloResults:
+        """Builds the results from their JSON form. Before 0.10 only the round listed the metrics that it has kept."""
+        kept = data.get("keptMetrics", kept_by_round if "keptExamples" in data else ())
         examples = None if data["examples"] is None else int(data["examples"])
         intervals = {str(name): [float(end) for end in ends] for name, ends in dict(data["intervals"]).items()}
         return cls(
@@ -73,6 +84,8 @@ class SiloResults:
             kinds=dict(data.get("kinds", {})),
             pooled=dict(data.get("pooled", {})),
             omitted=dict(data.get("omitted", {})),
+            partial=tuple(data.get(PARTIAL, ())),
+            kept_metrics=tuple(name for name in kept if name in data["metrics"]),
             kept_examples=None if data.get("keptExamples") is None else int(data["keptExamples"]),
         )
 
@@ -137,6 +150,11 @@ class Record:
         return self.round == 0 and self.external is not None and not has_training_silos
 
     @property
+    def test_silos(self) -> dict[str, SiloResults]:
+        """The part of ``by_silo`` that is of test silos."""
+        return {silo: own for silo, own in self.by_silo.items() if own.role == "Evaluate"}
+
+    @property
     def below_threshold(self) -> bool:
         """Whether a metric was withheld because too few silos or examples are behind it."""
         return any(self.withheld.get(reason) for reason in ("below_min_cohort", "below_min_examples"))
@@ -145,9 +163,13 @@ class Record:
 def parse(data: Mapping[str, Any]) -> Record:
     """Builds a record from its JSON form. Missing numbers count as 0.
 
+    The test silos' results of an earlier release are coarsened like those of this one.
+
     Raises:
         KeyError, TypeError, ValueError: If ``data`` is not a record.
     """
+    data = coarsen_stored_evaluation(data)
+    kept = tuple(str(name) for name in data.get("keptMetrics") or ())
     examples = data.get("examples")
     norm = data.get("updateNorm")
     spent = data.get("clientSeconds")
@@ -181,11 +203,11 @@ def parse(data: Mapping[str, Any]) -> Record:
         spread={str(name): _finite(values) for name, values in (data.get("spread") or {}).items()},
         update_error=float(data.get("updateError") or 0.0),
         best=bool(data.get("best")),
-        by_silo={str(silo): SiloResults.parse(found) for silo, found in dict(data.get("bySilo") or {}).items()},
+        by_silo={str(silo): SiloResults.parse(own, kept) for silo, own in dict(data.get("bySilo") or {}).items()},
         omitted=dict(data.get("omitted") or {}),
         subgroups=dict(data.get("subgroups") or {}),
-        kept_metrics=tuple(str(name) for name in data.get("keptMetrics") or ()),
-        external=SiloResults.parse(data["external"]) if data.get("external") else None,
+        kept_metrics=kept,
+        external=SiloResults.parse(data["external"], kept) if data.get("external") else None,
     )
 
 

@@ -13,9 +13,11 @@ from umbel.aggregation.release import Reducer
 from umbel.client.channel.requests import EvaluationReply
 from umbel.common.subgroups import with_missing
 from umbel.core.recorder import Recorder
+from umbel.core.script_metrics import UNCHANGED
 from umbel.job import FederatedJob, parse, resolve
 from umbel.privacy.terms import JobTerms
 from umbel.report import records
+from umbel.report.page import Report
 from umbel.report.validation.estimates import list_estimates
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
@@ -34,6 +36,7 @@ class Released(NamedTuple):
     record: records.Record
     warnings: dict[str, str]
     unmasked: Reducer | None  # what the server has seen under secure aggregation
+    stored: dict[str, Any]  # the line of history.jsonl
 
     def estimate(self, metric: str = "m", statistic: str = "value", subgroup: str = "") -> tuple:
         """Returns the value and the ends of its interval."""
@@ -45,14 +48,25 @@ class Released(NamedTuple):
 
 
 def make_job(
-    silos: int, metrics=("m",), *, masks: str = "", role: str = "Evaluate", declared: Any = None, **spec: Any
+    silos: int | Mapping[str, str],
+    metrics=("m",),
+    *,
+    masks: str = "",
+    role: str = "Evaluate",
+    declared: Any = None,
+    **spec: Any,
 ) -> FederatedJob:
-    """Returns a job whose metrics all have the fields in ``declared``, such as a range."""
+    """Returns a job whose metrics all have the fields in ``declared``, such as a range.
+
+    Args:
+        silos: Their number, or each silo's role by its name.
+    """
+    roles = dict.fromkeys(NAMES[:silos], role) if isinstance(silos, int) else silos
     spec = {
         "app": {"client": "a:b"},
         "rounds": {"total": 0 if role == "Evaluate" else 1},
         "metrics": [{"name": name, **(declared or {})} for name in metrics],
-        "silos": [{"name": name, "dataset": "d", "role": role} for name in NAMES[:silos]],
+        "silos": [{"name": name, "dataset": "d", "role": role} for name, role in roles.items()],
         **({"privacy": {"secureAggregation": masks}} if masks else {}),
         **spec,
     }
@@ -85,8 +99,32 @@ def release(silos: Sequence[tuple[int, Mapping[str, float]]], *, older_silos: st
     record = recorder.record_of(job.spec.rounds.total, 0.0, 0.0)
     training_silos = len(silos) - len(job.spec.test_silos)
     values = recorder.close_evaluation(record, do.CloseEvaluation(record.round, training_silos, 0, "Same"))
-    stored = records.parse(json.loads(json.dumps(record.to_json(), allow_nan=False)))
-    return Released(stored, recorder.explain_withheld(record, values), unmasked)
+    stored = json.loads(json.dumps(record.to_json(), allow_nan=False))
+    return Released(records.parse(stored), recorder.explain_withheld(record, values), unmasked, stored)
+
+
+def release_rounds(
+    job: FederatedJob, rounds: Sequence[Mapping[str, tuple[int, Mapping[str, float]]]], closing: str = UNCHANGED
+) -> list[dict[str, Any]]:
+    """Returns the history of a script's job, given each round's evaluations by silo. The last is a closing round."""
+    recorder = Recorder(job, frozenset(), {}, 0.0)
+    training = {silo.name for silo in job.spec.silos} - job.spec.test_silos
+    history = []
+    for number, evaluations in enumerate(rounds, 1):
+        recorder.open_evaluation()
+        for silo, (examples, metrics) in evaluations.items():
+            received = metrics_of(to_message(job, examples, metrics), JobTerms.of(job).metrics)
+            recorder.add_evaluation(ev.EvaluationArrived(silo, 1, number, 1, examples, received))
+        record = recorder.record_of(number, 0.0, 0.0)
+        record.closing = closing if number == len(rounds) else ""
+        evaluated = len(training & evaluations.keys())
+        recorder.close_evaluation(record, do.CloseEvaluation(number, evaluated, len(training) - evaluated))
+        history.append(json.loads(json.dumps(record.to_json(), allow_nan=False)))
+    return history
+
+
+def report_of(*history: records.Record) -> Report:
+    return Report("study", "Complete", "AllRoundsCommitted", total=history[-1].round, settings={}, records=history)
 
 
 def _add_vectors(terms: JobTerms, received: Sequence[tuple[int, Mapping[str, float]]], older_silos: str) -> Reducer:

@@ -27,15 +27,11 @@ from umbel.report.validation.methods import write_methods
 from umbel.runner.progress import measured
 from umbel.server.released_rounds import without_silos
 
-from .releasing import release, split
+from .releasing import release, report_of, split
 
 RANDOM = np.random.default_rng(0)
 RISK = RANDOM.uniform(0.01, 0.99, 300)
 ILL = RANDOM.random(300) < RISK
-
-
-def report_of(record) -> Report:
-    return Report("study", "Complete", "AllRoundsCommitted", total=record.round, settings={}, records=[record])
 
 
 def test_the_export_has_shared_figures_and_plain_names(tmp_path):
@@ -60,7 +56,7 @@ def test_the_export_has_shared_figures_and_plain_names(tmp_path):
     assert np.trapezoid(roc.sensitivity, roc.false_positive_rate) == pytest.approx(values["old"], abs=0.01)
     points = pd.read_csv(tmp_path / "calibration.csv").query("metric == 'old'")
     means = np.average(points[["predicted", "observed"]], axis=0, weights=points.examples)
-    assert means == pytest.approx([RISK.mean() / 2, ILL.mean()], abs=0.001)
+    assert means == pytest.approx([RISK.mean() / 2, ILL.mean()], abs=0.005)  # risks have two digits
     curve = pd.read_csv(tmp_path / "decision-curve.csv")
     assert list(curve.treat_all) == pytest.approx(list((ILL.mean() - curve.threshold) / (1 - curve.threshold)), 1e-4)
     notes = (tmp_path / "notes.txt").read_text("utf-8")
@@ -177,6 +173,36 @@ def test_the_methods_say_why_a_miscounted_metric_has_no_interval(masks):
 def test_the_methods_name_the_interval_of_a_macro_auc():
     record = release([(300, {"m": metrics.auc(ILL, np.c_[1 - RISK, RISK], label="macro")})] * 3).record
     assert "the mean of their DeLong limits" in write_methods(record, has_masks=False)
+    assert "conservative" in write_methods(record, has_masks=False)
+    assert "conservative" not in write_methods(release(split(metrics.auc, ILL, RISK)).record, has_masks=False)
+
+
+def test_the_methods_do_not_call_a_level_of_few_silos_small():
+    def measure(levels):
+        return 300, {"m": metrics.by_subgroup(metrics.mean, RISK, groups={"g": levels})}
+
+    silos = [measure(["a", "c"] * 150)] * 3 + [measure(["b"] * 300)]
+    methods = write_methods(release(silos, results={"subgroups": {"g": ["a", "b", "c"]}}).record, has_masks=False)
+    assert "Levels with too few examples, events or silos were merged" in methods
+
+
+def test_an_accuracy_with_an_interval_gets_no_note_that_it_has_none():
+    pixels = metrics.mean(np.tile(ILL, 2))
+    found = release([(300, {"accuracy": pixels, "share": pixels})] * 3)
+    assert None not in found.estimate("accuracy")
+    (notice,) = list_caveats(found.record)
+    assert notice.startswith("the values of share give no interval")
+
+
+def test_the_brier_score_of_a_rare_event_has_significant_digits():
+    ill = np.arange(60_000) % 2500 == 0
+    risk = np.where(np.arange(60_000) % 500 == 0, 0.01, 0.0003)
+    errors = (ill - risk) ** 2
+    low, high = stats.ttest_1samp(errors, 0).confidence_interval()
+    (brier,) = (
+        row for row in list_estimates(release(split(metrics.auc, ill, risk)).record) if row.statistic == "brier"
+    )
+    assert brier.format() == f"{errors.mean():.5f} ({low:.5f} to {high:.5f})" == "0.00039 (0.00024 to 0.00055)"
 
 
 def test_the_export_keeps_the_decimals_of_a_large_mean(tmp_path):
@@ -203,14 +229,16 @@ def test_a_note_counts_the_examples_with_a_value_unless_few_are_missing(masks, m
     values = {"m": metrics.mean(np.where(np.arange(300) < missing, np.nan, RISK)), "whole": metrics.mean(RISK)}
     record = release([(300, values)] * 3, masks=masks).record
     assert {row.metric: row.examples for row in list_estimates(record)} == {"m": 900, "whole": 900}
-    (notice,) = list_caveats(record)
-    assert notice.startswith(note)
+    count, rounding = list_caveats(record)
+    assert count.startswith(note)
+    assert rounding.startswith("m has only rounded values")
 
 
 def test_no_note_reveals_the_size_of_an_omitted_silo():
     with_values, without_values = ((300, {"m": metrics.mean(values)}) for values in (RISK, RISK * np.nan))
     record = release([with_values] * 3 + [without_values], masks="").record
-    assert list_caveats(record) == ["the pooled m omits 1 silo with too few examples or no value for it"]
+    assert list_caveats(record)[0] == "the pooled m omits 1 silo with too few examples or no value for it"
+    assert "900" not in str(list_caveats(record))
 
 
 def test_the_export_of_a_failed_job_names_the_failure(tmp_path):

@@ -102,7 +102,7 @@ def test_a_rare_outcome_withholds_everything(events, is_published, measure, role
 
 @with_and_without_masks
 def test_a_mean_has_a_t_interval(masks):
-    values = np.where(ILL, 1e9 + RISK, np.nan)  # their squares alone would lose the variance
+    values = 1e9 + RISK  # their squares alone would lose the variance
 
     def in_batches(values):
         totals = metrics.Totals()
@@ -110,7 +110,7 @@ def test_a_mean_has_a_t_interval(masks):
             totals.add({"m": metrics.mean(batch)})
         return totals.result()["m"]
 
-    mean, low, _ = t_interval(RISK[ILL == 1])
+    mean, low, _ = t_interval(RISK)
     half_width = float(f"{mean - low:.2g}")
     for measure in (metrics.mean, in_batches):
         found = np.array(release(split(measure, values), masks=masks).estimate()) - 1e9

@@ -61,8 +61,11 @@ def test_no_row_and_no_difference_describes_few_examples():
         for levels in rows:
             row = pooled[pooled.g.isin(levels)]
             label = f"g={'+'.join(levels)}"
-            assert found.estimate("auc", subgroup=label)[0] == pytest.approx(roc_auc_score(row.ill, row.score))
-            assert found.estimate("error", subgroup=label)[0] == pytest.approx(row.error.mean())
+            assert found.estimate("auc", subgroup=label)[0] == pytest.approx(
+                roc_auc_score(row.ill, row.score), abs=0.00051
+            )
+            error, _, high = found.estimate("error", subgroup=label)  # rounded, since it has missing values
+            assert error == pytest.approx(row.error.mean(), abs=(high - error) / 2)
         assert "groups" not in str(found.record.subgroups)
     assert {0, 2, 3} <= row_counts
 

@@ -23,6 +23,14 @@ WITH_UPDATE = (
     "job's algorithm asks for, such as a loss or a gradient."
 )
 POOLED = "Some come with counts, such as the rows of each class, or for an AUC, nearly each row's score and label."
+CALIBRATION = (
+    "An AUC of predicted risks comes with this silo's calibration slope, calibration intercept, ratio of observed to "
+    "expected events, and Brier score. These disclose this silo's number of events."
+)
+PARTIAL_METRICS = (
+    "If some rows lack a value for a metric, the hub promises to publish only its rounded value and interval. The "
+    "hub's server can still subtract the sums of two metrics, which can reveal the outcomes of those rows."
+)
 OWN_VALUES = "The hub's server sees this silo's own values."
 # For each unit: what is protected, and what the two neighboring datasets differ in.
 UNITS = {
@@ -76,7 +84,7 @@ def leaving(terms: JobTerms | None, site: SiteFile, request: ApprovalRequest) ->
         )
     yield Statement("What is counted", _counted(terms, site, request))
     if terms is not None and terms.by_silo:
-        yield _by_silo(terms)
+        yield _by_silo(terms, is_test_silo=terms.only_evaluates(site.silo))
     counted = "The hub's server and the other silos learn" if masks else "The hub's server learns"
     yield Statement("Size", f"{counted} how many rows, or persons, this silo has.")
     yield Statement(
@@ -104,6 +112,7 @@ def _test_results(terms: JobTerms, who_sees: str) -> Iterator[Statement]:
     if terms.is_masked_evaluation:
         who_sees += _describe_smallest_sum(terms)
     yield _metrics(terms, f"A mean may come with the sum of its values' squares. {who_sees}")
+    yield Statement("Missing values", PARTIAL_METRICS)
     if terms.subgroups:
         yield Statement(
             "Subgroups",
@@ -115,12 +124,14 @@ def _test_results(terms: JobTerms, who_sees: str) -> Iterator[Statement]:
         )
 
 
-def _by_silo(terms: JobTerms) -> Statement:
+def _by_silo(terms: JobTerms, *, is_test_silo: bool) -> Statement:
     disclosed = "estimates" if terms.program else "metrics"
     words = (
         f"As an exception to the minimum number of silos, whoever can read the job's results sees this silo's own "
         f"{disclosed} under its name, if they come from at least {terms.min_examples} rows."
     )
+    if is_test_silo:
+        words += f" {CALIBRATION}"
     if terms.secure_aggregation:
         words += " These values are not masked: the hub's server sees them, and the sums and counts behind them."
     return Statement("Results by silo", f"{words} A silo that does not consent takes no part in the job.")

@@ -20,7 +20,7 @@ from umbel.report.metric_notes import describe_labels, label_metrics, list_cavea
 from umbel.report.page import Report
 from umbel.report.records import Record, SiloResults
 from umbel.report.validation.curves import RATES, draw_curves, list_score_groups
-from umbel.report.validation.estimates import Estimate, list_estimates
+from umbel.report.validation.estimates import Estimate, list_estimates, list_silo_estimates
 from umbel.report.validation.forests import draw_forests
 from umbel.report.validation.methods import write_methods
 from umbel.report.validation.plot import Table
@@ -91,10 +91,14 @@ def _export_test_silos(report: Report) -> Iterator[ExportedFile]:
     for record, prefix in zip(reversed(by_silo.shown_records(report.records)), ("", "best-"), strict=False):
         if record.external is None:
             continue
+        model = "" if report.evaluation else f" of the {models.name_model(record, report.records)} in test silos"
+        methods = write_methods(record, has_masks=report.masks_test_silos)
         if estimates := list_estimates(record):
-            model = "" if report.evaluation else f" of the {models.name_model(record, report.records)} in test silos"
-            notes = [f"Estimates{model}", write_methods(record, has_masks=report.masks_test_silos)]
-            yield _export_numbers(f"{prefix}estimates", [Estimate._fields, *estimates], notes)
+            yield _export_numbers(f"{prefix}estimates", [Estimate._fields, *estimates], [f"Estimates{model}", methods])
+        if silo_estimates := list_silo_estimates(record):
+            header = ["silo" if column == "subgroup" else column for column in Estimate._fields]
+            notes = [f"Estimates{model}, by silo", *([] if estimates else [methods])]
+            yield _export_numbers(f"{prefix}estimates-by-silo", [header, *silo_estimates], notes)
         groups = list_score_groups(record.external)
         for figure in (*draw_curves(groups), *draw_forests(record)):
             name = prefix + quote(figure.name, safe="")  # a metric's name can have a slash

@@ -1,9 +1,8 @@
-"""Lists the test silos' estimates with their intervals, overall and by subgroup."""
+"""Lists the test silos' estimates with their intervals, overall, by subgroup and by silo."""
 
 from __future__ import annotations
 
-import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from umbel.common.console_table import format_table
@@ -11,6 +10,7 @@ from umbel.common.subgroups import label_row
 from umbel.report.metric_notes import CLIPPED
 from umbel.report.records import Record, SiloResults
 from umbel.sdk.metric_kinds import calibration
+from umbel.sdk.metric_kinds.intervals import DECIMALS, locate_leading_digit
 
 VALUE = "value"
 TITLES = {
@@ -20,9 +20,11 @@ TITLES = {
     calibration.BRIER: "Brier score",
 }
 
+Result = tuple[str, str, Mapping[str, Any]]  # a metric, a subgroup or a silo, and the published numbers
+
 
 class Estimate(NamedTuple):
-    """One row of estimates.csv. ``subgroup`` is empty for all examples."""
+    """One row of estimates.csv. ``subgroup`` is empty for all examples, and ``examples`` is None if hidden."""
 
     metric: str
     statistic: str
@@ -32,19 +34,28 @@ class Estimate(NamedTuple):
     low: float | None = None
     high: float | None = None
 
-    def format(self) -> str:
+    def format(self, *, is_partial: bool = False) -> str:
         """Returns text like ``0.863 (0.839 to 0.887)``, with more decimals if a small mean needs them."""
         if self.low is None or self.high is None:
             return f"{self.value:.4g}"
-        decimals = choose_decimals(self.low, self.high)
+        decimals = choose_decimals(self.value, (self.low, self.high), is_partial=is_partial)
         return f"{self.value:z.{decimals}f} ({self.low:z.{decimals}f} to {self.high:z.{decimals}f})"
 
 
-def choose_decimals(low: float, high: float) -> int:
+def choose_decimals(value: float, interval: Sequence[float], *, is_partial: bool) -> int:
     """Returns how many decimals of an interval are accurate. A t interval's half-width has two significant digits."""
-    if all(round(end, 3) == end for end in (low, high)):
-        return 3
-    return max(0, 1 - math.floor(math.log10((high - low) / 2 or abs(low))))
+    low, high = interval
+    leading = locate_leading_digit(high / 2 - low / 2 or low)
+    if is_partial:  # rounding can have widened the interval to the next power of ten
+        is_enough = all(round(number, leading) == number for number in (value, low, high))
+        return max(0, leading if is_enough else leading + 1) if low < high else DECIMALS
+    if all(round(end, DECIMALS) == end for end in interval):
+        return DECIMALS
+    return max(0, leading + 1)
+
+
+def format_count(count: int | None) -> str:
+    return "–" if count is None else f"{count:,}"
 
 
 def get_overall(record: Record) -> SiloResults | None:
@@ -55,27 +66,54 @@ def get_overall(record: Record) -> SiloResults | None:
     return pooled
 
 
-def _list_results(record: Record) -> Iterator[tuple[str, str, Mapping[str, Any]]]:
-    """Yields the metric, the subgroup and the published numbers of each overall value and each row."""
+def _collect_numbers(results: SiloResults, name: str) -> dict[str, Any]:
+    """Returns a metric's published numbers, in the form of a subgroup's row."""
+    numbers = {"examples": results.count_examples(name), VALUE: results.metrics[name]}
+    return {**results.pooled.get(name, {}), **numbers, "interval": results.intervals.get(name, ())}
+
+
+def _list_results(record: Record) -> Iterator[Result]:
+    """Yields each overall value and each row of subgroups."""
     overall = get_overall(record)
     if overall is None:
         return
-    for name, value in overall.metrics.items():
-        numbers = {"examples": overall.examples, VALUE: value, "interval": overall.intervals.get(name, ())}
-        yield name, "", {**overall.pooled.get(name, {}), **numbers}
+    for name in overall.metrics:
+        yield name, "", _collect_numbers(overall, name)
         for variable, published in record.subgroups.items():
             for row in published.get("rows", ()):
                 if name in row["metrics"]:
                     yield name, label_row(variable, row["levels"]), row["metrics"][name]
 
 
-def list_estimates(record: Record) -> list[Estimate]:
+def _list_silo_results(record: Record) -> Iterator[Result]:
+    for name in sorted({name for own in record.test_silos.values() for name in own.metrics}):
+        for silo, own in record.test_silos.items():
+            if name in own.metrics:
+                yield name, silo, _collect_numbers(own, name)
+
+
+def _to_estimates(results: Iterator[Result]) -> list[Estimate]:
     return [
-        Estimate(name, statistic, subgroup, result["examples"], numbers[VALUE], *numbers.get("interval", ()))
-        for name, subgroup, result in _list_results(record)
+        Estimate(name, statistic, part, result["examples"], numbers[VALUE], *numbers.get("interval", ()))
+        for name, part, result in results
         for statistic, numbers in {VALUE: result, **result.get("statistics", {})}.items()
         if VALUE in numbers
     ]
+
+
+def list_estimates(record: Record) -> list[Estimate]:
+    return _to_estimates(_list_results(record))
+
+
+def list_silo_estimates(record: Record) -> list[Estimate]:
+    """Returns each test silo's own estimates, with the silo's name in place of a subgroup."""
+    return _to_estimates(_list_silo_results(record))
+
+
+def list_partial(record: Record) -> Collection[str]:
+    """Returns the partial metrics among those of `list_estimates`."""
+    overall = get_overall(record)
+    return overall.partial if overall else ()
 
 
 def explain_gaps(record: Record) -> Iterator[str]:
@@ -84,7 +122,13 @@ def explain_gaps(record: Record) -> Iterator[str]:
         if "withheld" in published:
             yield f"results by {variable} are withheld: {published['withheld']}"
     reported_reasons = set()
-    for name, subgroup, result in _list_results(record):
+    results = list(_list_results(record))
+    if all(own is not get_overall(record) for own in record.test_silos.values()):
+        # Their other details are among the caveats.
+        results += (
+            (name, silo, {"statistics": n.get("statistics", {})}) for name, silo, n in _list_silo_results(record)
+        )
+    for name, subgroup, result in results:
         place = f"{name} in {subgroup}" if subgroup else name
         titles_by_reason: dict[str, list[str]] = {}
         for statistic, numbers in result.get("statistics", {}).items():
@@ -99,19 +143,20 @@ def explain_gaps(record: Record) -> Iterator[str]:
             yield f"{place} leaves out {result['omittedLabels']} of {result['labels']} labels"
 
 
-def tabulate_estimates(estimates: Sequence[Estimate], titles: Mapping[str, str]) -> list[list[str]]:
+def tabulate_estimates(record: Record, titles: Mapping[str, str]) -> list[list[str]]:
     """Returns a header and a row for each metric and subgroup that has any of the statistics in ``titles``."""
+    partial = list_partial(record)
     rows: dict[tuple[str, ...], dict[str, str]] = {}
-    for estimate in (estimate for estimate in estimates if estimate.statistic in titles):
-        key = (estimate.metric, estimate.subgroup or "all", f"{estimate.examples:,}")
-        rows.setdefault(key, {})[estimate.statistic] = estimate.format()
+    for estimate in (estimate for estimate in list_estimates(record) if estimate.statistic in titles):
+        key = (estimate.metric, estimate.subgroup or "all", format_count(estimate.examples))
+        rows.setdefault(key, {})[estimate.statistic] = estimate.format(is_partial=estimate.metric in partial)
     body = ([*key, *(cells.get(statistic, "–") for statistic in titles)] for key, cells in rows.items())
     return [["metric", "subgroup", "examples", *titles.values()], *body]
 
 
 def estimate_lines(record: Record) -> Iterator[str]:
     """Yields an evaluation job's results for the console, unless its table by silo has all of them."""
-    rows = tabulate_estimates(list_estimates(record), {VALUE: "value (95% CI)"})
+    rows = tabulate_estimates(record, {VALUE: "value (95% CI)"})
     if len(rows) > 1 and (record.subgroups or not record.by_silo):
         yield from (f"  {line}" for line in format_table(rows))
     yield from explain_gaps(record)

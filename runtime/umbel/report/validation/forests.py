@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import math
+from collections.abc import Collection, Iterator, Sequence
 
 import numpy as np
 
@@ -10,8 +11,18 @@ from umbel.report.charts import nice_ticks
 from umbel.report.heterogeneity import measure_heterogeneity
 from umbel.report.records import Record
 from umbel.report.svg import box, color, line, text
-from umbel.report.validation.estimates import VALUE, Estimate, list_estimates
+from umbel.report.validation.estimates import (
+    TITLES,
+    VALUE,
+    Estimate,
+    format_count,
+    get_overall,
+    list_estimates,
+    list_partial,
+    list_silo_estimates,
+)
 from umbel.report.validation.plot import Figure, PlotAxis
+from umbel.sdk.metric_kinds import calibration
 from umbel.sdk.metric_kinds.intervals import Z
 
 # Sizes and positions in pixels.
@@ -20,36 +31,62 @@ LEFT = 290
 RIGHT = 580
 LINE = 24
 
-DIFFERENCES = ("stratified_auc:difference", "concordance:difference")
+DIFFERENCE = ":difference"  # the end of such a kind's name
 WHY_OMITTED = (
     "A value is withheld if its examples, or those of one class, are fewer than spec.privacy.minExamples. A rare class "
     "also withholds the value of the smallest other silo, because it could otherwise be found by subtraction."
 )
 SILO_EXAMPLES = "The numbers of examples include any that have no value for this metric."
 SUBGROUP_EXAMPLES = "A subgroup counts its examples with a value for this metric, and the last row counts all examples."
+HIDDEN_EXAMPLES = "Some examples have no value for this metric, so the subgroups' counts are hidden."
+WHY_NO_CALIBRATION = (
+    "A silo has this statistic if its AUC is published and covers all of its examples, and the statistic is defined."
+)
+# Where each statistic of a perfectly calibrated model lies.
+IDEAL = {calibration.SLOPE: 1.0, calibration.INTERCEPT: 0.0, calibration.OBSERVED_EXPECTED: 1.0}
 
 
 def draw_forests(record: Record) -> Iterator[Figure]:
-    values = [estimate for estimate in list_estimates(record) if estimate.statistic == VALUE]
-    overall = {estimate.metric: estimate for estimate in values if not estimate.subgroup}
-    for name in overall:
-        if rows := [estimate for estimate in values if estimate.metric == name and estimate.subgroup]:
-            yield _draw(rows, overall[name], by="subgroup", notes=[SUBGROUP_EXAMPLES])
-    silos = {silo: own for silo, own in record.by_silo.items() if own.role == "Evaluate"}
-    kinds = record.external.kinds if record.external else {}
-    listed = len(silos) + (record.external.missing if record.external else 0)
-    for name in sorted({name for own in silos.values() for name in own.metrics}):
-        rows = [
-            Estimate(name, VALUE, silo, own.examples, own.metrics[name], *own.intervals.get(name, ()))
-            for silo, own in silos.items()
-            if name in own.metrics
-        ]
-        if len(rows) > 1:
-            omitted = f"The plot omits {listed - len(rows)} of {listed} test silos, which have no published value."
-            omitted += f" {WHY_OMITTED}"
-            coverage = omitted if len(rows) < listed else f"The plot omits none of the {listed} test silos."
-            notes = [coverage, SILO_EXAMPLES, *_describe_heterogeneity(rows)]
-            yield _draw(rows, overall.get(name), by="silo", notes=notes, is_difference=kinds.get(name) in DIFFERENCES)
+    estimates = list_estimates(record)
+    partial = list_partial(record)
+    for overall in (estimate for estimate in estimates if estimate.statistic == VALUE and not estimate.subgroup):
+        name = overall.metric
+        if rows := [row for row in estimates if (row.metric, row.statistic) == (name, VALUE) and row.subgroup]:
+            note = HIDDEN_EXAMPLES if name in partial else SUBGROUP_EXAMPLES
+            rounded = [row.subgroup for row in (*rows, overall) if name in partial]
+            yield _draw(rows, overall, by="subgroup", notes=[note], rounded=rounded)
+    # The results of a job's only silo stand for the pooled ones, and need no second row.
+    is_pooled = get_overall(record) is record.external
+    pooled = {(row.metric, row.statistic): row for row in estimates if is_pooled and not row.subgroup}
+    by_statistic: dict[tuple[str, str], list[Estimate]] = {}
+    for row in list_silo_estimates(record):
+        by_statistic.setdefault((row.metric, row.statistic), []).append(row)
+    for (name, statistic), rows in by_statistic.items():
+        if len(rows) > 1 or statistic != VALUE:
+            yield _draw_by_silo(record, rows, pooled.get((name, statistic)))
+
+
+def _draw_by_silo(record: Record, rows: Sequence[Estimate], overall: Estimate | None) -> Figure:
+    name, statistic = rows[0].metric, rows[0].statistic
+    silos = record.test_silos
+    listed = max(len(silos), record.external.silos + record.external.missing if record.external else 0)
+    notes = [f"The plot omits none of the {listed} test silos." if listed > 1 else "The job has one test silo."]
+    if len(rows) < listed:
+        notes = [f"The plot omits {listed - len(rows)} of {listed} test silos, which have no published value."]
+        notes.append(WHY_OMITTED if statistic == VALUE else WHY_NO_CALIBRATION)
+    if statistic == VALUE:
+        notes.append(SILO_EXAMPLES)
+        all_results = {"": record.external, **silos}
+        rounded = [label for label, results in all_results.items() if results and name in results.partial]
+        is_difference = any(own and own.kinds.get(name, "").endswith(DIFFERENCE) for own in all_results.values())
+        reference = 0.0 if is_difference else None
+    else:
+        rounded = []
+        reference = IDEAL.get(statistic)
+        if reference is not None:
+            notes.append(f"Perfect calibration is at {reference:g}.")
+    notes += _describe_heterogeneity(rows)
+    return _draw(rows, overall, by="silo", notes=notes, rounded=rounded, reference=reference)
 
 
 def _standard_error(row: Estimate) -> float:
@@ -61,26 +98,46 @@ def _standard_error(row: Estimate) -> float:
 
 
 def _describe_heterogeneity(rows: Sequence[Estimate]) -> Iterator[str]:
+    scale = ""
+    if rows[0].statistic == calibration.OBSERVED_EXPECTED:  # its intervals are symmetric on that scale
+        scale = " on the log scale"
+        rows = [
+            row._replace(value=math.log(row.value), low=math.log(row.low), high=math.log(row.high))
+            for row in rows
+            if row.low and row.high
+        ]
     used = [row for row in rows if _standard_error(row) > 0]
     if len(used) > 1:
         errors = np.array([_standard_error(row) for row in used])
         heterogeneity = measure_heterogeneity(np.array([row.value for row in used]), errors**2)
         yield (
-            f"Heterogeneity, from the {len(used)} published intervals: Q = {heterogeneity.q:.1f}, {len(used) - 1} df, "
-            f"I² = {heterogeneity.i_squared:.0%}, tau² = {heterogeneity.tau_squared:.2g}."
+            f"Heterogeneity{scale}, from the {len(used)} published intervals: Q = {heterogeneity.q:.1f}, "
+            f"{len(used) - 1} df, I² = {heterogeneity.i_squared:.0%}, tau² = {heterogeneity.tau_squared:.2g}."
         )
 
 
 def _draw(
-    parts: Sequence[Estimate], overall: Estimate | None, *, by: str, notes: Sequence[str], is_difference: bool = False
+    parts: Sequence[Estimate],
+    overall: Estimate | None,
+    *,
+    by: str,
+    notes: Sequence[str],
+    rounded: Collection[str],
+    reference: float | None = None,
 ) -> Figure:
-    """Draws one metric. Each part has its label in ``subgroup``."""
+    """Draws one statistic of one metric. Each part has its label in ``subgroup``.
+
+    Args:
+        rounded: The labels of the rows that are partial.
+        reference: A value that the axis has to include, and that gets a line.
+    """
     rows = [*parts, overall] if overall else parts
-    metric = parts[0].metric
+    metric, statistic = parts[0].metric, parts[0].statistic
+    title = metric if statistic == VALUE else f"{metric}: {TITLES[statistic]}"
     ends = [end for row in rows for end in (row.value, row.low, row.high) if end is not None]
-    if is_difference:
-        ends.append(0)
-    axis = PlotAxis(metric, nice_ticks(min(ends), max(ends)))
+    if reference is not None:
+        ends.append(reference)
+    axis = PlotAxis(title, nice_ticks(min(ends), max(ends)))
     bottom = LINE * (len(rows) + 1)
 
     def place(value: float) -> float:
@@ -93,15 +150,16 @@ def _draw(
     ]
     for tick in axis.ticks:
         elements += [line(place(tick), LINE, place(tick), bottom + 4), text(place(tick), bottom + 17, f"{tick:.4g}")]
-    elements += [line(LEFT, bottom, RIGHT, bottom, "axis"), text((LEFT + RIGHT) / 2, bottom + 36, metric, css="ink")]
-    if axis.ticks[0] <= 0 <= axis.ticks[-1]:
-        elements.append(line(place(0), LINE, place(0), bottom, "axis"))
+    elements += [line(LEFT, bottom, RIGHT, bottom, "axis"), text((LEFT + RIGHT) / 2, bottom + 36, title, css="ink")]
+    marked = reference or 0
+    if axis.ticks[0] <= marked <= axis.ticks[-1]:
+        elements.append(line(place(marked), LINE, place(marked), bottom, "axis"))
     for index, row in enumerate(rows):
         y = LINE * (index + 1.5)
         elements += [
             text(0, y + 4, row.subgroup or "all", "start", "ink"),
-            text(WIDTH - 80, y + 4, row.format(), "end", "ink"),
-            text(WIDTH, y + 4, f"{row.examples:,}", "end", "ink"),
+            text(WIDTH - 80, y + 4, row.format(is_partial=row.subgroup in rounded), "end", "ink"),
+            text(WIDTH, y + 4, format_count(row.examples), "end", "ink"),
         ]
         low, middle, high = (place(row.value if end is None else end) for end in (row.low, row.value, row.high))
         if row is overall:
@@ -116,8 +174,8 @@ def _draw(
     if overall:
         shown += " The diamond is the overall value."
     return Figure(
-        name=f"forest-{by}-{metric}",
-        title=f"{metric} by {by}",
+        name=f"forest-{by if statistic == VALUE else statistic}-{metric}",
+        title=f"{title} by {by}",
         caption=" ".join([shown, *notes]),
         width=WIDTH,
         height=bottom + 44,

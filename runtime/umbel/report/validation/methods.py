@@ -8,7 +8,14 @@ from umbel.privacy.counts import ACCURACY
 from umbel.report.metric_notes import describe_labels, label_metrics, list_caveats
 from umbel.report.records import Record, SiloResults
 from umbel.report.validation.curves import list_score_groups
-from umbel.report.validation.estimates import describe_silos, explain_gaps, get_overall, list_estimates
+from umbel.report.validation.estimates import (
+    describe_silos,
+    explain_gaps,
+    format_count,
+    get_overall,
+    list_estimates,
+    list_silo_estimates,
+)
 from umbel.sdk.metric_kinds.calibration import BRIER, INTERCEPT, SLOPE
 from umbel.sdk.pooled import MEAN
 
@@ -35,6 +42,11 @@ INTERVALS_BY_FUNCTION = {
     **dict.fromkeys(("f1", "dice"), "Intervals of F1 and Dice scores are derived from Wilson's."),
     "average_precision": "The interval of the average precision is derived from Wilson's.",
 }
+AVERAGES = ("macro", "weighted", "foreground", "labels")  # as part of a kind's name
+AVERAGE_INTERVAL = (
+    "The interval of a mean over classes or labels is conservative: it holds however they are correlated, and can be "
+    "several times as wide as a bootstrap's."
+)
 ACCURACY_INTERVAL = "The accuracy has Wilson's interval."
 CALIBRATION = (
     "The calibration slope, and the intercept with the slope fixed at 1, come from logistic regressions on the logit "
@@ -48,7 +60,7 @@ FIGURES = (
     "proportions have Wilson intervals, and net benefit a Wald interval."
 )
 SUBGROUPS = "Subgroups were declared in advance."
-MERGED = "Small levels were merged with their neighbors (marked +)."
+MERGED = "Levels with too few examples, events or silos were merged with their neighbors (marked +)."
 COVERAGE = (
     "All intervals are 95% confidence intervals. They assume one row per patient, and describe these hospitals, not a "
     "new one."
@@ -60,8 +72,10 @@ def write_methods(record: Record, *, has_masks: bool) -> str:
     assert record.external is not None
     overall = get_overall(record) or record.external
     examples = f"{overall.examples:,} examples in " if overall.examples else ""
+    all_results = [overall, *record.test_silos.values()]
+    measured = {name for results in all_results for name in results.kinds}
     masks = " under secure aggregation, so that the server saw only their totals" if has_masks else ""
-    statistics = {estimate.statistic for estimate in list_estimates(record)}
+    statistics = {estimate.statistic for estimate in (*list_estimates(record), *list_silo_estimates(record))}
     rows = [row for published in record.subgroups.values() for row in published.get("rows", ())]
     applies = {
         CALIBRATION: SLOPE in statistics or INTERCEPT in statistics,
@@ -73,13 +87,20 @@ def write_methods(record: Record, *, has_masks: bool) -> str:
     }
     sentences = [
         f"The evaluation used {examples}{describe_silos(record.external)}, which sent counts and sums{masks}.",
+        *_describe_kept_metrics(overall),
         *_describe_events(record.external),
-        *describe_labels({name: label for name, label in label_metrics([record]).items() if name in overall.kinds}),
-        *dict.fromkeys(_describe_statistics(overall)),
+        *describe_labels({name: label for name, label in label_metrics([record]).items() if name in measured}),
+        *dict.fromkeys(sentence for results in all_results for sentence in _describe_statistics(results)),
         *(sentence for sentence in applies if applies[sentence]),
         *(f"Note that {text}." for text in (*list_caveats(record), *explain_gaps(record))),
     ]
     return " ".join(filter(None, sentences))
+
+
+def _describe_kept_metrics(results: SiloResults) -> Iterator[str]:
+    if names := results.kept_metrics:
+        count = format_count(results.count_examples(names[0]))
+        yield f"For {', '.join(names)}, the results are those of the same model one round earlier, on {count} examples."
 
 
 def _describe_events(results: SiloResults) -> Iterator[str]:
@@ -99,3 +120,5 @@ def _describe_statistics(results: SiloResults) -> Iterator[str]:
             yield ACCURACY_INTERVAL
         elif name in results.intervals:
             yield INTERVALS_BY_KIND.get(kind) or INTERVALS_BY_FUNCTION.get(function, "")
+            if any(part in AVERAGES for part in kind.split(":")):
+                yield AVERAGE_INTERVAL

@@ -37,13 +37,12 @@ def validation_sections(record: Record, title: str, *, has_masks: bool) -> Itera
 
 
 def _tabulate(record: Record) -> Iterator[str]:
-    listed = estimates.list_estimates(record)
-    header, *rows = estimates.tabulate_estimates(listed, {estimates.VALUE: "value (95% CI)"})
+    header, *rows = estimates.tabulate_estimates(record, {estimates.VALUE: "value (95% CI)"})
     labels = label_metrics([record])
     if rows:
         labeled = table([*header, ""], ([*row, labels.get(row[0], "")] for row in rows))
         yield figure("Estimates", labeled, [], wide=True)
-    header, *rows = estimates.tabulate_estimates(listed, estimates.TITLES)
+    header, *rows = estimates.tabulate_estimates(record, estimates.TITLES)
     if rows:
         yield figure("Calibration statistics, with 95% intervals", table(header, rows), [], wide=True)
 

@@ -28,6 +28,8 @@ class MetricKind(ABC):
         has_classes: Whether the value and its interval reveal how many examples a class has.
         has_squares: Whether its interval needs a sum of squares, which silos send beside the cells in evaluation jobs.
         is_additive: Whether the sums of two batches add up to those of their union. Counts of pairs do not.
+        is_rank_statistic: Whether the value depends on how the examples rank. All of its digits could reveal the
+            outcomes within a small group, so test silos publish three decimals.
         allows_noise: Whether a job with differential privacy accepts the metric.
         omits_silos: Whether ordinary silos can lack a value, so that results always state how many do.
         family: Metrics of one family follow from each other, so they are withheld together.
@@ -38,6 +40,7 @@ class MetricKind(ABC):
     has_classes = False
     has_squares = False
     is_additive = True
+    is_rank_statistic = False
     allows_noise = True
     omits_silos = False
     family = ""

@@ -8,7 +8,7 @@ import numpy as np
 
 from umbel.sdk.metric_kinds.base import Details, Floats
 from umbel.sdk.metric_kinds.histogram import BIN_OF_ONE, BIN_OF_ZERO, ScoreHistogram, sigmoid
-from umbel.sdk.metric_kinds.intervals import Z, t_half_width
+from umbel.sdk.metric_kinds.intervals import DECIMALS, Z, locate_leading_digit, t_half_width
 
 SLOPE = "calibration_slope"
 INTERCEPT = "calibration_intercept"
@@ -16,6 +16,8 @@ OBSERVED_EXPECTED = "observed_expected"
 BRIER = "brier"
 STATISTICS = (SLOPE, INTERCEPT, OBSERVED_EXPECTED, BRIER)
 MAX_ITERATIONS = 100
+SMALL_BRIER = 0.01  # below this, as with rare events, three decimals have at most one significant digit
+MAX_BRIER_DECIMALS = 6  # the bins of the scores do not support more
 
 
 def compute_calibration(histogram: ScoreHistogram) -> Details:
@@ -25,8 +27,8 @@ def compute_calibration(histogram: ScoreHistogram) -> Details:
     return {**_fit_line(histogram), OBSERVED_EXPECTED: _compare_events(histogram), BRIER: _compute_brier(histogram)}
 
 
-def _estimate(value: float, low: float, high: float) -> Details:
-    value, low, high = (round(float(number), 3) + 0.0 for number in (value, low, high))  # −0.0 becomes 0.0
+def _estimate(value: float, low: float, high: float, *, decimals: int = DECIMALS) -> Details:
+    value, low, high = (round(float(number), decimals) + 0.0 for number in (value, low, high))  # −0.0 becomes 0.0
     return {"value": value, "interval": [low, high]}
 
 
@@ -96,4 +98,6 @@ def _compute_brier(histogram: ScoreHistogram) -> Details:
     counts = np.concatenate([histogram.negatives, histogram.positives])
     mean = float(np.average(errors, weights=counts))
     half_width = t_half_width(int(counts.sum()), float(counts @ (errors - mean) ** 2))
-    return _estimate(mean, max(0.0, mean - half_width), min(1.0, mean + half_width))
+    decimals = max(DECIMALS, locate_leading_digit(half_width) + 1) if mean < SMALL_BRIER else DECIMALS
+    decimals = min(decimals, MAX_BRIER_DECIMALS)
+    return _estimate(mean, max(0.0, mean - half_width), min(1.0, mean + half_width), decimals=decimals)

@@ -26,6 +26,7 @@ class Curves(MetricKind):
     """
 
     has_classes = True
+    is_rank_statistic = True
     is_weighted = False
 
     def __init__(self, measure: str, columns: int = 1) -> None:

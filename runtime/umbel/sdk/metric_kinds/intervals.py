@@ -10,9 +10,22 @@ import numpy as np
 
 CONFIDENCE = 0.95
 Z = 1.959963984540054
+DECIMALS = 3  # of a published limit, except for a mean
 MAX_EXACT_DEGREES = 2000  # above this, two correction terms give the t quantile to nine digits
 
 Interval = tuple[float, float]
+
+
+def round_to_two_digits(number: float) -> float:
+    """Rounds to two significant digits."""
+    rounded = float(f"{number:.2g}")
+    return rounded if math.isfinite(rounded) else number  # the largest floats would round to infinity
+
+
+def locate_leading_digit(number: float) -> int:
+    """Returns the decimal place of the first significant digit: 2 for 0.031, and -1 for 31."""
+    # A difference such as 0.83 - 0.82 falls just short of 0.01, so a logarithm would be off by one.
+    return -int(f"{number:.2e}".partition("e")[2])
 
 
 def wilson(successes: float, trials: float) -> Interval:

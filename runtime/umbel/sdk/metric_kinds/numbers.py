@@ -9,7 +9,7 @@ from fractions import Fraction
 from typing import Any, NamedTuple
 
 from umbel.sdk.metric_kinds.base import Cells, Details, MetricKind, Sums, are_counts, to_float
-from umbel.sdk.metric_kinds.intervals import Interval, Z, t_half_width
+from umbel.sdk.metric_kinds.intervals import Interval, Z, round_to_two_digits, t_half_width
 from umbel.sdk.metric_kinds.layouts import MaskedLayout
 
 KEYS = range(4)
@@ -78,7 +78,7 @@ class Mean(FourNumbers):
         """Returns the t interval. Its half-width is rounded, so that it does not give the exact sum of squares."""
         if self.size(sums) < 2:
             return {}
-        half_width = float(f"{t_half_width(self.size(sums), deviations):.2g}")
+        half_width = round_to_two_digits(t_half_width(self.size(sums), deviations))
         interval = [self.value(sums) + sign * half_width for sign in (-1, 1)]
         # Equal values say nothing about the uncertainty of their mean.
         has_width = not math.isclose(interval[0], interval[1], rel_tol=SUM_ROUNDING)
@@ -160,6 +160,7 @@ class Concordance(FourNumbers):
     has_classes = True
     has_squares = True
     is_additive = False
+    is_rank_statistic = True
     lowest = 0  # of the value
     MIN_PAIRS_PER_EVENT = 2
 
@@ -225,6 +226,7 @@ class StratifiedAuc(FourNumbers):
     pattern = "stratified_auc(:difference)?"
     has_classes = True
     is_additive = False
+    is_rank_statistic = True
     allows_noise = False
     omits_silos = True
 

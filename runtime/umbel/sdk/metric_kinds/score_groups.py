@@ -6,6 +6,7 @@ privacy threshold, but a group can have only one outcome.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 import numpy as np
@@ -13,6 +14,7 @@ import numpy as np
 from umbel.common.merging_runs import merge_runs
 from umbel.sdk.metric_kinds.base import Details, Floats
 from umbel.sdk.metric_kinds.histogram import ScoreHistogram, bins_of, sigmoid
+from umbel.sdk.metric_kinds.intervals import round_to_two_digits
 
 MAX_GROUPS = 20  # of `group_by_size`
 CUTOFFS = np.concatenate([np.arange(10) / 1000, np.arange(1, 100) / 100])
@@ -32,7 +34,8 @@ def group_by_size(histogram: ScoreHistogram, min_count: int) -> Details:
     # The last group has only what was left over, and may have to join those before it.
     while _has_small_count(groups[-1], min_count):
         groups[-2:] = [groups[-2] + groups[-1]]
-    return {"groups": [_describe(group, decimals=3 if histogram.has_probabilities else None) for group in groups]}
+    has_mean = histogram.has_probabilities
+    return {"groups": [_describe(group, lambda mean: round(mean, 3) if has_mean else None) for group in groups]}
 
 
 def group_by_risk(histogram: ScoreHistogram, min_count: int) -> Details:
@@ -44,7 +47,7 @@ def group_by_risk(histogram: ScoreHistogram, min_count: int) -> Details:
     totals = np.array([steps[block].sum(axis=0) for block in blocks])
     groups = merge_runs(len(blocks), lambda run: not _has_small_count(totals[run].sum(axis=0), min_count))[::-1]
     return {
-        "groups": [_describe(totals[group].sum(axis=0), decimals=4) for group in groups],
+        "groups": [_describe(totals[group].sum(axis=0), round_to_two_digits) for group in groups],
         "cutoffs": [float(CUTOFFS[blocks[group.start].start]) for group in groups],
     }
 
@@ -60,7 +63,6 @@ def _has_small_count(group: Floats, min_count: int) -> bool:
     return bool(0 < negatives < min_count or 0 < positives < min_count)
 
 
-def _describe(group: Floats, *, decimals: int | None) -> list[Any]:
+def _describe(group: Floats, round_mean: Callable[[float], float | None]) -> list[Any]:
     negatives, positives, score_sum = group
-    mean_score = None if decimals is None else round(float(score_sum / (negatives + positives)), decimals)
-    return [int(negatives), int(positives), mean_score]
+    return [int(negatives), int(positives), round_mean(float(score_sum / (negatives + positives)))]

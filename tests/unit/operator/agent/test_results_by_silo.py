@@ -57,6 +57,16 @@ def test_the_approval_says_that_they_are_not_masked() -> None:
     assert all("not mask" in text for text in said(replace(MASKED, by_silo=True)))
 
 
+def test_the_page_of_a_test_silo_lists_its_calibration_and_what_that_discloses() -> None:
+    def said(terms: JobTerms) -> str:
+        return str(list(leaving(terms, site_file(), request_of(client(terms=terms.text)))))
+
+    testing = replace(NAMED, test_silos=(site_file().silo,))
+    for words in ("calibration slope", "intercept", "observed to expected", "Brier score", "number of events"):
+        assert words in said(testing)
+        assert words not in said(NAMED) + said(replace(testing, by_silo=False))
+
+
 @pytest.mark.parametrize("terms", [None, PLAIN, NAMED])
 def test_a_client_sends_nothing_to_a_server_that_would_name_it_without_consent(
     terms: JobTerms | None, tmp_path: Path

@@ -1,0 +1,182 @@
+"""Coarsens the results of test silos, so that subtracting two metrics does not reveal a patient's outcome.
+
+A metric is *partial* if it covers fewer than all evaluated examples. Its class counts, subtracted from those of a
+complete metric, would be the outcomes of the other patients, and so would the counts that follow from exact digits.
+So it keeps only a rounded value and interval. Metrics that count pairs are never partial: they have their own rules.
+
+The functions take and return parts of a round's record as JSON, so that they also apply to the stored records of
+earlier releases.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Mapping, Sequence
+from typing import Any
+
+from umbel.aggregation.metric_total import CAVEATS, FEWER_EXAMPLES, OWN_COUNT, accuracy_interval
+from umbel.sdk.metric_kinds.base import Details
+from umbel.sdk.metric_kinds.intervals import DECIMALS, locate_leading_digit, round_to_two_digits
+from umbel.sdk.metric_kinds.registry import PLAIN, find_kind
+from umbel.sdk.pooled import MEAN
+
+PARTIAL = "partial"  # in the results of a silo or of all test silos: the names of the partial metrics
+
+Json = Mapping[str, Any]
+
+
+def coarsen_evaluation(record: Json) -> dict[str, Any]:
+    """Returns the record with its ``external``, ``bySilo`` and ``subgroups`` as they may be published.
+
+    Results that already list their partial metrics are not rounded again.
+    """
+    external = record.get("external") or {}
+    by_silo = record.get("bySilo") or {}
+    subgroups = record.get("subgroups") or {}
+    # Subgroups split the pooled results, or those of a job's only silo.
+    overall = next(iter(by_silo.values())) if len(by_silo) == 1 and not external.get("metrics") else external
+    partial = _find_partial(overall) | _find_partial_in_rows(overall, subgroups)
+    coarsened = dict(record)
+    if external:
+        coarsened["external"] = _coarsen_results(external, partial, external.get("kinds", {}))
+    if subgroups and PARTIAL not in overall:
+        kinds = overall.get("kinds", {})
+        coarsened["subgroups"] = {name: _coarsen_rows(rows, partial, kinds) for name, rows in subgroups.items()}
+    if by_silo:
+        coarsened["bySilo"] = dict(by_silo)
+    for silo, own in by_silo.items():
+        if own.get("role", "Evaluate") == "Evaluate":
+            # Without kinds the record is from 0.9, which did not store in which silos a metric is partial.
+            source = own if "kinds" in own else external
+            names = _find_partial(source) | (partial if len(by_silo) == 1 else set())
+            coarsened["bySilo"][silo] = _coarsen_results(own, names, source.get("kinds", {}))
+    return coarsened
+
+
+def coarsen_stored_evaluation(record: Json) -> dict[str, Any]:
+    """Like `coarsen_evaluation`, for the record of any release. A record of this release stays as it is."""
+
+    def hide_counts(results: Json) -> Json:
+        if PARTIAL in results or "pooled" not in results:
+            return results
+        counts = {name: details[OWN_COUNT] for name, details in results["pooled"].items() if OWN_COUNT in details}
+        # The record does not have spec.privacy.minExamples, so any difference may be too small.
+        return {**results, "pooled": hide_own_counts(results["pooled"], find_close_counts(counts, math.inf))}
+
+    checked = dict(record)
+    if record.get("external"):
+        checked["external"] = hide_counts(record["external"])
+    if record.get("bySilo"):
+        checked["bySilo"] = {silo: hide_counts(own) for silo, own in record["bySilo"].items()}
+    return coarsen_evaluation(checked)
+
+
+def find_close_counts(counts: Mapping[str, int], min_examples: float) -> set[str]:
+    """Returns the metrics whose count differs from another's by less than ``min_examples``, without being equal."""
+    return {name for name, own in counts.items() if any(0 < abs(own - n) < min_examples for n in counts.values())}
+
+
+def hide_own_counts(pooled: Mapping[str, Json], names: Collection[str]) -> dict[str, Json]:
+    """Returns the details of all metrics. Those in ``names`` say only that they have fewer examples, if they do."""
+
+    def hide(details: Json) -> Json:
+        return {key: value for key, value in details.items() if key != OWN_COUNT} | {FEWER_EXAMPLES: True}
+
+    return {name: hide(found) if name in names and OWN_COUNT in found else found for name, found in pooled.items()}
+
+
+def can_be_partial(kind_name: str) -> bool:
+    kind = find_kind(kind_name)
+    return kind is None or kind.is_additive
+
+
+def _find_partial(results: Json) -> set[str]:
+    names = {name for name, details in results.get("pooled", {}).items() if {OWN_COUNT, FEWER_EXAMPLES} & {*details}}
+    names.update(results.get("omitted", ()))
+    return {name for name in names if can_be_partial(results.get("kinds", {}).get(name, PLAIN))}
+
+
+def _find_partial_in_rows(overall: Json, subgroups: Json) -> set[str]:
+    """Returns the metrics whose rows lack examples. Only rows show that for a metric with many values per example."""
+    names = set()
+    for published in subgroups.values():
+        rows = [row["metrics"] for row in published.get("rows", ())]
+        for name in rows[0] if rows else ():
+            if sum(row[name]["examples"] or 0 for row in rows) < (overall.get("examples") or 0):
+                names.add(name)
+    return names
+
+
+def _coarsen_results(results: Json, partial: Collection[str], kinds: Mapping[str, str]) -> Json:
+    """Coarsens the results of one test silo, or the pooled ones."""
+    if PARTIAL in results:
+        return results
+    values = {}
+    intervals = dict(results["intervals"])
+    pooled = {name: _round_mean_risks(details) for name, details in results.get("pooled", {}).items()}
+    for name, value in results["metrics"].items():
+        kind = kinds.get(name, PLAIN)
+        if name not in partial:
+            values[name] = _round_complete(kind, value)
+            continue
+        values[name], interval = _round_partial(name, kind, value, intervals.get(name, ()))
+        if interval:
+            intervals[name] = interval
+        if name in pooled:
+            pooled[name] = _keep_caveats(pooled[name]) | ({"interval": interval} if interval else {})
+    optional = {"pooled": pooled, PARTIAL: sorted(name for name in values if name in partial)}
+    coarsened = {**results, "metrics": values, "intervals": intervals}
+    return coarsened | {key: content for key, content in optional.items() if content}
+
+
+def _coarsen_rows(published: Json, partial: Collection[str], kinds: Mapping[str, str]) -> Json:
+    """Coarsens the rows of one subgroup variable."""
+
+    def coarsen(name: str, numbers: Json) -> Json:
+        kind = kinds.get(name, PLAIN)
+        if name not in partial:
+            return {**numbers, "value": _round_complete(kind, numbers["value"])}
+        value, interval = _round_partial(name, kind, numbers["value"], numbers.get("interval", ()))
+        return {"examples": None, "value": value, **_keep_caveats(numbers)} | (
+            {"interval": interval} if interval else {}
+        )
+
+    if "rows" not in published:
+        return published
+    rows = [
+        {**row, "metrics": {name: coarsen(name, numbers) for name, numbers in row["metrics"].items()}}
+        for row in published["rows"]
+    ]
+    return {**published, "rows": rows}
+
+
+def _keep_caveats(details: Json) -> Details:
+    return {key: value for key, value in details.items() if key in (*CAVEATS, "coarse")}
+
+
+def _round_mean_risks(details: Json) -> Json:
+    if "groups" not in details:
+        return details
+    groups = [[*counts, risk and round_to_two_digits(risk)] for *counts, risk in details["groups"]]
+    return {**details, "groups": groups}
+
+
+def _round_complete(kind_name: str, value: float) -> float:
+    kind = find_kind(kind_name)
+    return round(value, DECIMALS) + 0.0 if kind and kind.is_rank_statistic else value
+
+
+def _round_partial(name: str, kind_name: str, value: float, interval: Sequence[float]) -> tuple[float, list[float]]:
+    """Rounds to the leading digit of the interval's half-width, or to two significant digits without an interval."""
+    if not interval:
+        return _round_complete(kind_name, round_to_two_digits(value)), []
+    low, high = interval
+    half_width = high / 2 - low / 2
+    decimals = locate_leading_digit(half_width) if half_width else DECIMALS
+    if kind_name == MEAN and not accuracy_interval(name, value, examples=1):
+        # Rounding each limit by itself would narrow down the exact mean, which lies in their middle.
+        center = round(value, decimals) + 0.0
+        half_width = round(half_width, decimals)
+        return center, [round(center + sign * half_width, decimals) + 0.0 for sign in (-1, 1)]
+    value, low, high = (round(number, min(decimals, DECIMALS)) + 0.0 for number in (value, low, high))
+    return value, [low, high]
