@@ -503,6 +503,11 @@ spec:
                       description: Both, as 3/4.
                       type: string
                       maxLength: 64
+                    queued:
+                      description: Silos whose client is in its site's queue, or between two allocations.
+                      type: integer
+                      format: int64
+                      minimum: 0
                     rows:
                       description: What is known of each listed silo. It stays after the job's end.
                       type: array

@@ -26,6 +26,7 @@ SAME_JOB = "on (fl_namespace, fl_job)"
 ENDED_LONG_AGO = (
     f"time() - max {PER_JOB} (fl_federatedjob_completion_timestamp_seconds) > <<endedSeconds>> > 2 * (<<forSeconds>>)"
 )
+WAITS_FOR_QUEUE = 'fl_federatedjob_waiting{reason="WaitingForQueuedSilos"}'
 REFUSED_TUNNELS = 'fl_entrance_requests_total{outcome!~"Opened|Unreachable"}'
 OPENED_TUNNELS = 'fl_entrance_requests_total{outcome="Opened"}'
 OPERATOR_UPTIME = (
@@ -123,6 +124,7 @@ time() - max {PER_JOB} (fl_round_deadline_timestamp_seconds > 0)
   max {PER_JOB} (fl_federatedjob_rounds_abandoned_in_a_row) >= <<rounds>>
   or max {PER_JOB} (fl_federatedjob_rounds_abandoned_in_a_row) > 0
   and {_streak_lasts("fl_federatedjob_rounds_abandoned_in_a_row", "30m")}
+  unless max {PER_JOB} (max_over_time({WAITS_FOR_QUEUE}[30m])) == 1
 )
 unless {SAME_JOB}
   {ENDED_LONG_AGO}""",
@@ -236,7 +238,9 @@ and {SAME_JOB} (
   sum {PER_JOB} (increase(fl_checkpoint_failures_total[1d])) > 0
   or time() - max {PER_JOB} (fl_round_deadline_timestamp_seconds > 0)
   > max {PER_JOB} (fl_job_round_timeout_seconds)
-)""",
+)
+unless {SAME_JOB}
+  max {PER_JOB} ({WAITS_FOR_QUEUE}) == 1""",
             hold="1m",
             severity="critical",
             summary=f"The checkpoint of {JOB} is old",

@@ -31,6 +31,7 @@ WAITS = (
     ("fl_federatedjob_waiting", 'reason="WaitingForEndpoint"', "An address for its server"),
     ("fl_federatedjob_waiting", 'reason="TooFewSilos"', "Silos that match its selector"),
     ("fl_federatedjob_waiting", 'reason="WaitingForSilos"', "Silos to connect"),
+    ("fl_federatedjob_waiting", 'reason="WaitingForQueuedSilos"', "Queued silos"),
     ("fl_job_status_phase", 'phase="Gathering"', "Silos to connect"),
     ("fl_job_status_phase", 'phase="Training"', ANSWERS),
     ("fl_job_status_phase", 'phase="Training"', "Silos to train"),
@@ -59,7 +60,7 @@ def _progress() -> Sequence[Panel]:
     return [
         number(
             "Job",
-            "The job's phase, and the reason if it has failed or has not been admitted.",
+            "The job's phase, and the reason if it has failed, has not been admitted, or waits for queued silos.",
             "none",
             Query(f"{failure} or {SAME_JOB} {phase_or_wait(phase)}", "{{phase}}"),
             text="name",

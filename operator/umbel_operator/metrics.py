@@ -31,7 +31,7 @@ from umbel.server.telemetry.container_collector import register_resource_metrics
 SILO_STATES = ("Ready", "Unknown", "Invited", "Suspended")
 PHASES = ("Progressing", job_states.SUSPENDED, *job_states.ENDED)
 IN_LINE = ("WaitingForApproval", "WaitingForTurn")  # nothing is wrong with such a job, and nothing of it runs
-WAITING = ("Starting", "WaitingForSilos", "WaitingForEndpoint", "TooFewSilos", *IN_LINE)
+WAITING = ("Starting", "WaitingForSilos", "WaitingForQueuedSilos", "WaitingForEndpoint", "TooFewSilos", *IN_LINE)
 FAILURES = (
     "TooManyAbandoned",
     "PreflightFailed",
@@ -83,7 +83,7 @@ OF_A_JOB: Final[Mapping[str, MetricDeclaration]] = {
     "fl_federatedjob_status_phase": MetricDeclaration(
         "1 for the phase that the job's status shows.", {"phase": PHASES}
     ),
-    "fl_federatedjob_waiting": MetricDeclaration("1 for the reason why no round can open.", {"reason": WAITING}),
+    "fl_federatedjob_waiting": MetricDeclaration("1 for the reason why no round can open or end.", {"reason": WAITING}),
     "fl_federatedjob_failed": MetricDeclaration("1 for the reason why the job has failed.", {"reason": FAILURES}),
     "fl_federatedjob_round": MetricDeclaration("The last committed round in the job's status."),
     "fl_federatedjob_rounds_target": MetricDeclaration("spec.rounds.total; absent for an analysis or a program."),

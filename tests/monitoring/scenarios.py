@@ -114,6 +114,16 @@ ROUNDS = [
     silent("UmbelRoundsAbandoned", "one of minutes", {ABANDONED: "0x40 1x20 0 1x20", **job_in("Progressing")}, "80m"),
     silent("UmbelRoundsAbandoned", "one, in a new job", {ABANDONED: "_x40 1x20", **job_in("Progressing")}, "50m"),
     silent("UmbelRoundsAbandoned", "one, and then suspended", {ABANDONED: "1x200", **job_in("Suspended")}, "90m"),
+    silent(
+        "UmbelRoundsAbandoned",
+        "one, and then a wait for queued silos",
+        {
+            ABANDONED: "1x200",
+            of("fl_federatedjob_waiting", reason="WaitingForQueuedSilos"): "1x80 0x120",
+            **job_in("Progressing"),
+        },
+        "90m",
+    ),
     silent("UmbelRoundsAbandoned", "two in a row", {ABANDONED: "0 1 2 2 0 1 2 2"}, "7m"),
     silent(
         "UmbelRoundsAbandoned", "long after the end", {ABANDONED: "3+0x200", COMPLETION: f"{3 * MINUTE}+0x200"}, "90m"
@@ -168,7 +178,7 @@ ROUNDS = [
     ),
     *(
         silent("UmbelWaitingForSilos", reason, {of("fl_federatedjob_waiting", reason=reason): "1+0x60"}, "55m")
-        for reason in ("WaitingForApproval", "WaitingForTurn")
+        for reason in ("WaitingForApproval", "WaitingForTurn", "WaitingForQueuedSilos")
     ),
     fires(
         "UmbelSiloFailing",
@@ -503,6 +513,24 @@ STOPPED_HUB = {
         {WAITS_FOR_SILOS: "1x30", UNREACHABLE: "0+20x30"},
     ),
     "The ingress drops WebSockets.": ("UmbelEntranceRefuses", {MALFORMED: "0+6x30"}),
+}
+# Three days after the last checkpoint, the round still waits for a queued silo, and another silo is paused. A write has
+# failed once, and an attempt was abandoned.
+QUEUED_JOB = {
+    **job_in("Progressing"),
+    **server_in("Training"),
+    of("fl_federatedjob_waiting", reason="WaitingForQueuedSilos"): "1x30",
+    of("fl_federatedjob_silos_not_ready", reason="Queued"): "1x30",
+    of("fl_silos", state="absent"): "2x30",
+    WAITS_FOR_SILOS: "0x30",
+    READY: "1x30",
+    ROUND: "4x30",
+    DEADLINE: "0x30",
+    TIMEOUT: "600x30",
+    BUFFER: "4096x30",
+    CHECKPOINT: f"{-72 * HOUR}x30",
+    NOT_WRITTEN: "0 1x29",
+    ABANDONED: "1x30",
 }
 # The server's image takes nine minutes, and those of the silos ten more. Clients of other new jobs ask all the time.
 STARTING_JOB = {

@@ -41,7 +41,7 @@ Screen = dict[str, Any]  # what each panel shows, by its title
 def job(condition: str, reason: str, *, analysis: bool = False, **status: Any) -> dict[str, Any]:
     """The API server gives every job the default of rounds.total, also an analysis."""
     conditions = [{"type": condition, "status": "True", "reason": reason}]
-    if reason == "Training":
+    if reason in ("Training", "WaitingForQueuedSilos"):
         conditions.append({"type": "ServerReady", "status": "True"})
     if condition == "Complete":
         status["completionTime"] = timestamp(time.time())
@@ -58,6 +58,7 @@ def jobs() -> dict[str, dict[str, Any]]:
     return {
         "unapproved": job("Progressing", "WaitingForApproval", silosNotReady={"ApprovalPending": 3}),
         "queued": job("Progressing", "WaitingForTurn", silosNotReady={"WaitingForTurn": 2}),
+        "on-slurm": job("Progressing", "WaitingForQueuedSilos", silosNotReady={"Queued": 2}),
         "training": job("Progressing", "Training", round={"number": 12, "total": 50}, curve=curve, silos=silos),
         "asking": job("Progressing", "Training", analysis=True, round={"number": 4}),
         "analyzed": job("Complete", "ProgramFinished", analysis=True, round={"number": 15}),
@@ -142,6 +143,7 @@ def only(screen: Screen, expected: Screen) -> None:
     [
         ("unapproved", "WaitingForApproval", "Silos to approve it", {"ApprovalPending": "3"}),
         ("queued", "WaitingForTurn", "Its turn, after other jobs", {"WaitingForTurn": "2"}),
+        ("on-slurm", "WaitingForQueuedSilos", "Queued silos", {"Queued": "2"}),
     ],
 )
 def test_a_waiting_job(screens: dict[str, Screen], name: str, phase: str, what: str, silos: dict[str, str]) -> None:
@@ -167,11 +169,12 @@ def test_an_analysis_has_no_total(screens: dict[str, Screen]) -> None:
 def test_the_hub_counts_what_waits_and_what_fails(screens: dict[str, Screen]) -> None:
     shown = screens["hub"]
     only(shown, {"Jobs queued": "1", "Approvals pending": "3", "Silos failing": {"Code": "2", "Memory": "1"}})
-    progress = {"unapproved": "0", "queued": "0", "training": "0.24", "analyzed": "1"}
+    progress = {"unapproved": "0", "queued": "0", "on-slurm": "0", "training": "0.24", "analyzed": "1"}
     assert shown["Progress"] == {f"default/{name}": share for name, share in progress.items()}
     assert sorted((row["Job"], row["Phase"], row["Round"], row.get("of"), row["failing"]) for row in shown["Jobs"]) == [
         ("analyzed", "Complete", 15, None, 0),
         ("asking", "Progressing", 4, None, 0),
+        ("on-slurm", "WaitingForQueuedSilos", 0, 50, 0),
         ("queued", "WaitingForTurn", 0, 50, 0),
         ("training", "Progressing", 12, 50, 3),
         ("unapproved", "WaitingForApproval", 0, 50, 0),
@@ -184,6 +187,6 @@ def test_a_silo_sees_its_approvals_and_budgets(screens: dict[str, Screen]) -> No
     assert screens["silo"]["Datasets with a budget"] == [row]
 
 
-def test_a_job_that_waits_for_an_approval_or_its_turn_fires_no_alert(prometheus: Prometheus) -> None:
-    fired = prometheus.instant('max_over_time(ALERTS{fl_job=~"unapproved|queued|training"}[1h])')
+def test_a_job_that_waits_for_an_approval_its_turn_or_a_queue_fires_no_alert(prometheus: Prometheus) -> None:
+    fired = prometheus.instant('max_over_time(ALERTS{fl_job=~"unapproved|queued|on-slurm|training"}[1h])')
     assert {(labels["fl_job"], labels["alertname"]) for labels, _ in fired} == {("training", "UmbelSiloFailing")}

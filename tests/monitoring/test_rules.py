@@ -20,7 +20,7 @@ from umbel_monitoring.dashboards import increments
 
 from . import course
 from .pages import FILES, JOB_FILE, SILO_FILE, queries, read, substituted
-from .scenarios import HEALTHY_HUB, READY, ROUND, SCENARIOS, STARTING_JOB, STOPPED_HUB, Scenario
+from .scenarios import HEALTHY_HUB, QUEUED_JOB, READY, ROUND, SCENARIOS, STARTING_JOB, STOPPED_HUB, Scenario
 from .troubles import AT_THE_END, BEGIN, PROGRESSING, RECURRING, TROUBLES, UNRELATED, Trouble
 
 ROOT = Path(__file__).parents[2]
@@ -201,6 +201,10 @@ def test_each_state_in_which_the_hub_stops_working_fires_its_alert(state: str, r
 
 def test_no_alert_fires_while_jobs_start(rules: Path) -> None:
     assert_only_these_fire([], HEALTHY_HUB | STARTING_JOB, rules)
+
+
+def test_a_round_that_waits_for_queued_silos_fires_no_alert(rules: Path) -> None:
+    assert_only_these_fire([], HEALTHY_HUB | QUEUED_JOB, rules)
 
 
 @pytest.mark.parametrize("labels", [{"team": "ml"}, {"namespace": "{{ $labels.fl_namespace }}"}])

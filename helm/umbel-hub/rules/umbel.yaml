@@ -27,6 +27,7 @@ groups:
             and min_over_time((max by (fl_namespace, fl_job) (fl_federatedjob_rounds_abandoned_in_a_row))[30m:1m]) > 0
             and max by (fl_namespace, fl_job) (fl_federatedjob_rounds_abandoned_in_a_row offset 30m) > 0
             and max by (fl_namespace, fl_job) (fl_federatedjob_status_phase{phase="Progressing"}) == 1
+            unless max by (fl_namespace, fl_job) (max_over_time(fl_federatedjob_waiting{reason="WaitingForQueuedSilos"}[30m])) == 1
           )
           unless on (fl_namespace, fl_job)
             time() - max by (fl_namespace, fl_job) (fl_federatedjob_completion_timestamp_seconds) > {{ .Values.alerts.roundsAbandoned.endedSeconds }} > 2 * ({{ .Values.alerts.roundsAbandoned.for | replace "ms" "/1000+" | replace "s" "+" | replace "m" "*60+" | replace "h" "*3600+" | replace "d" "*86400+" | replace "w" "*604800+" }}0)
@@ -148,6 +149,8 @@ groups:
             or time() - max by (fl_namespace, fl_job) (fl_round_deadline_timestamp_seconds > 0)
             > max by (fl_namespace, fl_job) (fl_job_round_timeout_seconds)
           )
+          unless on (fl_namespace, fl_job)
+            max by (fl_namespace, fl_job) (fl_federatedjob_waiting{reason="WaitingForQueuedSilos"}) == 1
         for: {{ .Values.alerts.checkpointOld.for }}
         labels: {{ merge (dict "severity" .Values.alerts.checkpointOld.severity) $labels | toJson }}
         annotations:

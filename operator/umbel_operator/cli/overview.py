@@ -15,6 +15,7 @@ from umbel_operator.health import DEAF_SECONDS, HEARTBEAT
 from umbel_operator.hub.ca import rotation
 from umbel_operator.hub.ca.rotation import CA_SECRET, Keys
 from umbel_operator.hub.join import address
+from umbel_operator.hub.planning.waiting import only_queued
 from umbel_operator.kube import CONFIG_MAP, FEDERATED_JOB, LEASE, SECRET, SILO, Kube, Object
 
 CA_WARNING_SECONDS = 60 * 86_400.0  # a warning appears this long before the CA expires
@@ -106,7 +107,7 @@ def warnings(seen: HubState) -> Iterator[str]:
     yield from _listed(
         f"job {item['metadata']['namespace']}/{item['metadata']['name']}: {found['reason']}: {found['message']}"
         for item in seen.jobs
-        for found in _troubles((item.get("status") or {}).get("conditions"))
+        for found in _troubles(item.get("status") or {})
     )
     yield from _listed(
         f"job {item['metadata']['namespace']}/{item['metadata']['name']}: started longer ago than its deadline allows"
@@ -129,14 +130,15 @@ def job_state(job: Object) -> str:
     return ended or str(find(conditions, "Progressing").get("reason") or "Pending")
 
 
-def _troubles(conditions: Any) -> Iterator[Any]:
+def _troubles(status: Object) -> Iterator[Any]:
+    conditions = status.get("conditions")
     for type_, bad in ((job_states.FAILED, "True"), ("Reconciled", "False"), ("SpecAccepted", "False")):
         condition = find(conditions, type_)
         if condition.get("status") == bad:
             yield condition
     if find(conditions, "Progressing").get("reason") in WAITING:
         yield find(conditions, "Progressing")
-    for type_ in ("ServerReady", "SilosReady"):
+    for type_ in ("ServerReady",) if only_queued(status) else ("ServerReady", "SilosReady"):
         condition = find(conditions, type_)
         if condition.get("status") == "False" and condition["reason"] not in ORDINARY:
             yield condition

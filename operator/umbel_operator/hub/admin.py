@@ -40,6 +40,7 @@ READ = (
     "preparing",
     "privacy",
     "silos",
+    "queued",
 )
 
 

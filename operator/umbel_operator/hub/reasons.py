@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from umbel.common import job_states
+from umbel.common import job_states, silo_causes
 
 # The condition types of a FederatedJob.
 PROGRESSING: Final = "Progressing"
@@ -17,6 +17,7 @@ SILOS_READY: Final = "SilosReady"
 SILOS_FAILING: Final = "SilosFailing"
 TRAINING_WARNING: Final = "TrainingWarning"
 SILOS_MISSING: Final = "SilosMissing"
+FINAL_MODEL_MISSED: Final = "FinalModelMissed"
 SUSPENDED: Final = "Suspended"
 OUTPUT_WRITTEN: Final = "OutputWritten"
 SPEC_ACCEPTED: Final = "SpecAccepted"
@@ -27,6 +28,7 @@ STARTING: Final = "Starting"
 TRAINING: Final = "Training"
 SERVER_NOT_ANSWERING: Final = "ServerNotAnswering"  # also a reason of ServerReady
 WAITING_FOR_SILOS: Final = "WaitingForSilos"
+WAITING_FOR_QUEUED_SILOS: Final = "WaitingForQueuedSilos"  # the server's reason has the same name
 TOO_MANY_DENIALS: Final = "too many silos have denied the job"  # begins a message of that reason, for `umbel status`
 TOO_MANY_REFUSALS: Final = "too few silos allow the job"  # the same, if a site file refuses it
 WAITING_FOR_ENDPOINT: Final = "WaitingForEndpoint"
@@ -73,8 +75,9 @@ DENIALS: Final = ("Denied", DENIED_EARLIER)  # decisions of a person, unlike ref
 
 # Reasons that an agent gives while the silo's scheduler has not started the client yet.
 QUEUED: Final = frozenset({"Queued", "PendingTimeout", "NodesUnavailable", "PartitionDown", "BudgetUsedUp", "Held"})
+HELD: Final = frozenset({"Held", "BudgetUsedUp"})  # those of them that last until the site's administrator acts
 # Reasons that an agent gives between the end of an allocation and the client's return to the queue.
-REQUEUING: Final = frozenset({"Preempted", "NodeFailed", "TimeLimit", "Stopped", "Ending", "Submitting", "QueueFull"})
+REQUEUING: Final = frozenset({*silo_causes.ALLOCATION_ENDED, "Submitting", "QueueFull"})
 # Reasons that an agent gives while it starts a client, with or without a queue.
 LAUNCHING: Final = frozenset({"Pending", "Starting"})
 

@@ -2,7 +2,7 @@
 
 The countdowns differ in every answer, and jump when the last update has arrived. The times must do neither: each change
 is a write of the job's status, and would tell its readers when the slowest silo has answered. So they are taken once
-when a round opens, and again only when the job has been edited.
+when a round opens, and again only when the job has been edited, or has waited for queued silos.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from umbel.common import job_states
+from umbel.rounds.reasons import WAITING_FOR_QUEUED_SILOS
 
 COUNTDOWNS = ("secondsToDeadline", "secondsToEnd")  # fields of the server's /status
 JITTER_SECONDS = 10.0  # two readings of one deadline differ by less, since a request for the status ends after 3 s
@@ -23,7 +24,8 @@ class RoundTimes:
 
     Attributes:
         deadline: When the open round's training has to end.
-        stage: The server epoch, the last released attempt and the total of rounds for which the times were computed.
+        stage: The server epoch, the last released attempt and the total of rounds for which the times were computed,
+            and whether the round was waiting for queued silos.
     """
 
     deadline: float | None = None
@@ -38,7 +40,7 @@ def update_round_times(before: RoundTimes, status: Mapping[str, Any], now: float
         status: The answer that the server gave at the Unix time ``now``.
     """
     released = [(entry["round"], entry["attempt"]) for entry in status.get("history", [])[-1:]]
-    stage = (status.get("epoch"), *released, status.get("total"))
+    stage = (status.get("epoch"), *released, status.get("total"), status.get("reason") == WAITING_FOR_QUEUED_SILOS)
     to_deadline, to_end = (status.get(name) for name in COUNTDOWNS)
     deadline = now + to_deadline if to_deadline is not None and status.get("phase") == job_states.TRAINING else None
     if stage == before.stage and (deadline is None or is_same_time(deadline, before.deadline)):

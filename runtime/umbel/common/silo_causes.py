@@ -21,6 +21,8 @@ WAIT: Final = "wait"
 
 TAKING_SNAPSHOT: Final = "TakingSnapshot"
 GPU_NOT_VISIBLE: Final = "GpuNotVisible"  # the only reason that is shown for a client that trains
+IN_QUEUE: Final = ("Queued", "QueueFull")
+ALLOCATION_ENDED: Final = ("Preempted", "NodeFailed", "TimeLimit", "Stopped", "Ending")
 
 
 class Cause(NamedTuple):
@@ -50,9 +52,9 @@ WAITS: Final = {
     ),
     "Paused": Cause("the client in {} is paused until the job has work for it", WAIT),
     TAKING_SNAPSHOT: Cause("the database query of {} is running", WAIT),
-    **dict.fromkeys(("Queued", "QueueFull"), Cause("the client in {} waits in the site's queue", WAIT)),
+    **dict.fromkeys(IN_QUEUE, Cause("the client in {} waits in the site's queue", WAIT)),
     **dict.fromkeys(
-        ("Preempted", "NodeFailed", "TimeLimit", "Stopped", "Ending"),
+        ALLOCATION_ENDED,
         Cause("the allocation in {} has ended, and the client returns to the queue", WAIT),
     ),
 }

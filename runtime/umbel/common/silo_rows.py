@@ -13,8 +13,18 @@ from pathlib import Path
 from typing import Any, Final
 
 from umbel.common.failure import CODE, DATA, MEMORY, MODEL, POLICY, REASONS, bounded
+from umbel.common.silo_causes import (
+    ALLOCATION_ENDED,
+    ASK_SILO,
+    GPU_NOT_VISIBLE,
+    IN_QUEUE,
+    MISTAKES,
+    ON_SLURM,
+    TROUBLES,
+    WAITS,
+    Cause,
+)
 from umbel.common.silo_causes import ASK_FOR_LOG as ASK_FOR_LOG
-from umbel.common.silo_causes import ASK_SILO, GPU_NOT_VISIBLE, MISTAKES, ON_SLURM, TROUBLES, WAITS, Cause
 
 APPROVAL_PENDING: Final = "ApprovalPending"
 DENIED: Final = "Denied"
@@ -83,6 +93,7 @@ MISSED = {  # why a silo took no part, by its last state
     SUSPENDED: "the silo was suspended; ask the hub's administrator why",
 }
 STILL_STARTING = "it was still starting; for a job that waits for it, raise spec.rounds.quorum"
+STILL_QUEUED = "it was still in its site's queue; for a job that waits for it, raise spec.rounds.quorum"
 NOT_IN_A_ROUND = "no round was committed, or the silo was absent, too late, refused or never selected; " + ASK_FOR_LOG
 
 
@@ -169,8 +180,7 @@ def warnings(rows: Iterable[SiloRow]) -> list[str]:
         if cause is not None and (row.failure or row.state not in MISSED or row.reason in ON_SLURM):
             failed.setdefault((cause, row.exception if detailed else ""), []).append(row)
         else:
-            why = MISSED.get(row.state, STILL_STARTING if row.reason in WAITS else NOT_IN_A_ROUND)
-            missed.setdefault(why, []).append(row)
+            missed.setdefault(_explain_absence(row), []).append(row)
     without_gpu = [row for row in rows if row.reason == GPU_NOT_VISIBLE]
     return [
         *mistakes(rows),
@@ -178,6 +188,12 @@ def warnings(rows: Iterable[SiloRow]) -> list[str]:
         *(f"the job ended without {_join_names(group)}: {why}" for why, group in missed.items()),
         *([describe(WITHOUT_GPU, without_gpu)] if without_gpu else ()),
     ]
+
+
+def _explain_absence(row: SiloRow) -> str:
+    if row.reason in (*IN_QUEUE, *ALLOCATION_ENDED):
+        return STILL_QUEUED
+    return MISSED.get(row.state, STILL_STARTING if row.reason in WAITS else NOT_IN_A_ROUND)
 
 
 def mistakes(rows: Sequence[SiloRow]) -> list[str]:

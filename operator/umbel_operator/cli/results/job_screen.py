@@ -48,6 +48,7 @@ NEXT = {
     reasons.SUSPENDED: "set spec.suspend to false to go on",
     reasons.WAITING_FOR_APPROVAL: "ask the administrators of these silos to run `umbel agent approve`",
     reasons.WAITING_FOR_SILOS: "ask the administrators of the silos that are not connected",
+    reasons.WAITING_FOR_QUEUED_SILOS: "wait; the time counts toward spec.activeDeadlineSeconds, which you can raise",
     reasons.WAITING_FOR_ENDPOINT: "if this lasts, check spec.server.expose with the hub's administrator",
     reasons.WAITING_FOR_EARLIER_JOB: "let the job of spec.continueFrom end, or correct that name in a new job",
     reasons.TOO_FEW_SILOS: "compare spec.siloSelector with `umbel silo list`, or ask the hub's administrator for silos",
@@ -118,6 +119,12 @@ def times_left(job: Object, now: float) -> str:
     return describe_times_left(seconds_until("deadline"), seconds_until("expectedEnd"), may_end_early=may_end_early)
 
 
+def _count_queued(job: Object) -> str:
+    """Returns text like ``2 of 3 silos``, or "" if no silo is queued."""
+    silos = (job.get("status") or {}).get("silos") or {}
+    return f"{silos['queued']} of {silos['total']} silos" if silos.get("queued") else ""
+
+
 def _only_evaluates(job: Object) -> bool:
     return {silo.get("role") for silo in job["spec"].get("silos") or ()} == {"Evaluate"}
 
@@ -145,6 +152,8 @@ def lines(job: Object, *, now: float | None = None, all_silos: bool = False, age
     yield from (_labeled("metric", line) for line in _learning(status))
     yield from (_labeled("gain", _printable(line)) for line in describe_gains(status.get("gains") or ()))
     yield from (_labeled("updates", line) for line in _cut_short(status))
+    if queued := _count_queued(job):
+        yield _labeled("queued", queued)
     privacy = status.get("privacy") or {}
     if "epsilon" in privacy:
         yield _labeled("privacy", f"ε {privacy['epsilon']:.3g} spent")
@@ -182,6 +191,9 @@ def choose_advice(job: Object) -> str:
     if state == reasons.WAITING_FOR_SILOS:
         present = (silo_rows.CONNECTED, silo_rows.PAUSED)
         return _advise_on_silos([row for row in _read_present_rows(job) if row.state not in present])
+    if state == reasons.WAITING_FOR_QUEUED_SILOS:
+        held = [row for row in _read_present_rows(job) if row.reason in reasons.HELD]
+        return _advise_on_silos(held) if held else NEXT[state]
     if state == reasons.TRAINING and message:  # which it has only while a silo is absent
         rows = list(_read_present_rows(job))
         disconnected = [row for row in rows if row.state == silo_rows.DISCONNECTED]
@@ -210,7 +222,8 @@ def _advise_on_silos(unconnected: list[SiloRow]) -> str:
 def _explain_silos(job: Object) -> list[str]:
     """Says for each cause which clients do not run because of it, unless a warning has said that."""
     if job_state(job) in (reasons.COMPLETE, reasons.FAILED, reasons.SUSPENDED):
-        return []
+        missed = find(job["status"].get("conditions"), reasons.FINAL_MODEL_MISSED)
+        return [missed["message"]] if missed else []
     rows = [row for row in _read_present_rows(job) if row.reason and not _has_warning(row)]
     return [silo_rows.describe(cause, group) for cause, group in _group_by_cause(rows).items()]
 

@@ -23,6 +23,7 @@ ENDED = (reasons.COMPLETE, reasons.FAILED)
 # Every job passes through these states, so they get a line only if they last.
 STARTING = ("Pending", reasons.STARTING, reasons.WAITING_FOR_ENDPOINT, reasons.WAITING_FOR_SILOS)
 USUAL_START_SECONDS = 30.0
+IN_A_ROUND = (reasons.TRAINING, reasons.WAITING_FOR_QUEUED_SILOS)
 
 
 class JobAsRun:
@@ -110,7 +111,7 @@ def to_status(job: Object) -> Status:
         phase=state,
         reason=PROGRAM_RUNNING if asks_questions else condition.get("reason", ""),
         message=bounded(rounds.get("progress") if asks_questions else condition.get("message"), MESSAGE_CHARACTERS),
-        round=min(committed + 1, total) if state == reasons.TRAINING else committed,
+        round=min(committed + 1, total) if state in IN_A_ROUND else committed,
         attempt=1,
         total=total,
         members=len(rows),

@@ -24,7 +24,7 @@ from umbel_operator.hub.planning import server_pod
 from umbel_operator.hub.planning.job_stage import JobStage, has_begun, is_training, waits_for_queued_silos
 from umbel_operator.hub.planning.needed_silos import counting, denials, needed
 from umbel_operator.hub.planning.participants import SiloStatus, named
-from umbel_operator.hub.planning.queued_silos import queued_silos, requeuing_silos
+from umbel_operator.hub.planning.queued_silos import queued_or_requeuing, queued_silos
 from umbel_operator.hub.planning.turns import next_turn
 
 ANSWER_SECONDS = 120.0  # how long a live agent may take to say whether a job needs an approval
@@ -180,8 +180,7 @@ def _request(obj: Object, job: FederatedJob, silos: list[SiloStatus], observed: 
     pausing = frozenset(name for name, silo in members.items() if _frees_room(silo.participant, sites[name]))
     counted = counting(job, members.values())
     ready = sum(silo.ready for silo in counted)
-    not_ready = [silo for silo in counted if not silo.ready]
-    returning = queued_silos(not_ready) | requeuing_silos(not_ready, observed)
+    returning = queued_or_requeuing([silo for silo in counted if not silo.ready], observed)
     coming = sum(silo.reason in ON_ITS_WAY for silo in counted)
     trains = _trains(obj, observed)
     waits_for_queue = _round_waits_for_queue(obj, observed)

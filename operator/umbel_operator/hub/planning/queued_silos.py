@@ -5,7 +5,7 @@ A round that needs such a silo waits for it, and does not count its absence as a
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import Observed
@@ -20,6 +20,11 @@ def queued_silos(silos: Iterable[SiloStatus]) -> frozenset[str]:
 def requeuing_silos(silos: Iterable[SiloStatus], observed: Observed) -> frozenset[str]:
     """Returns the members whose clients are on their way into a queue, or out of it."""
     return frozenset(silo.participant.name for silo in silos if silo.member and _is_requeuing(silo, observed))
+
+
+def queued_or_requeuing(silos: Collection[SiloStatus], observed: Observed) -> frozenset[str]:
+    """Returns the members that are queued or requeuing."""
+    return queued_silos(silos) | requeuing_silos(silos, observed)
 
 
 def _is_requeuing(silo: SiloStatus, observed: Observed) -> bool:

@@ -17,7 +17,9 @@ from umbel_operator.conditions import Condition, find
 from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import Object
 from umbel_operator.hub.planning.admission import BEFORE_PLACEMENT
+from umbel_operator.hub.planning.final_model import with_queue_reason
 from umbel_operator.hub.planning.participants import SiloStatus
+from umbel_operator.hub.planning.queued_silos import queued_or_requeuing
 from umbel_operator.hub.planning.view import JobView
 
 REASON_CHARACTERS = 63
@@ -40,6 +42,7 @@ def rows(view: JobView) -> list[dict[str, str]]:
     before = {row["name"]: row for row in (status.get("silos") or {}).get("rows") or ()}
     answer = view.observed.server.status
     listed = [silo.participant.name for silo in view.silos]
+    queued = queued_or_requeuing(view.silos, view.observed)
     table = []
     for silo, server_row in zip(view.silos, silo_rows.from_status(answer or {}, listed), strict=True):
         name = server_row.name
@@ -51,6 +54,7 @@ def rows(view: JobView) -> list[dict[str, str]]:
             table.append(_current(view, silo, _remembered(view, before.get(name, {"name": name}))))
         if _lacks_gpu(view, silo, before.get(name, {})):
             table[-1].setdefault("reason", silo_causes.GPU_NOT_VISIBLE)
+        table[-1] = with_queue_reason(view, silo, table[-1], is_queued=name in queued)
     return table
 
 

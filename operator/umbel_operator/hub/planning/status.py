@@ -19,32 +19,46 @@ from umbel_operator.conditions import Condition, find, is_true, merge, seconds, 
 from umbel_operator.health import HUB_NAMESPACE
 from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import Object, ServerAnswer
-from umbel_operator.hub.planning import silo_table
+from umbel_operator.hub.planning import final_model, silo_table
 from umbel_operator.hub.planning.admission import BEFORE_PLACEMENT
-from umbel_operator.hub.planning.job_stage import SILENT_CAUSES, JobStage, foreign_objects, is_training
+from umbel_operator.hub.planning.job_stage import (
+    SILENT_CAUSES,
+    JobStage,
+    foreign_objects,
+    is_training,
+    waits_for_queued_silos,
+)
 from umbel_operator.hub.planning.needed_silos import counting, needed
 from umbel_operator.hub.planning.objects import is_terminating
 from umbel_operator.hub.planning.participants import SiloStatus, named, reasons_in, summary
 from umbel_operator.hub.planning.plan import RecordEvent
+from umbel_operator.hub.planning.queued_silos import queued_or_requeuing
 from umbel_operator.hub.planning.server_pod import PodState
 from umbel_operator.hub.planning.silence import ANSWERED_BY, last_answering_process
 from umbel_operator.hub.planning.timeouts import refuse_edits
 from umbel_operator.hub.planning.view import JobView
-from umbel_operator.hub.planning.waiting import causes
+from umbel_operator.hub.planning.waiting import causes, only_queued
 from umbel_operator.hub.round_times import is_same_time
 
 HISTORY_ROUNDS = 20
 COMMITTED = "Committed"  # as in the server's records
-ANNOUNCED = (reasons.COMPLETE, reasons.FAILED, reasons.SUSPENDED, reasons.SERVER_READY, reasons.SILOS_READY)
+ANNOUNCED = (
+    reasons.COMPLETE,
+    reasons.FAILED,
+    reasons.SUSPENDED,
+    reasons.SERVER_READY,
+    reasons.SILOS_READY,
+    reasons.FINAL_MODEL_MISSED,
+)
 # The reasons for which a silo of a healthy job is not ready.
 NO_TROUBLE = (
     *BEFORE_PLACEMENT,
-    "Submitting",
     "Starting",
     TAKING_SNAPSHOT,
     "ApprovalPending",
     reasons.WAITING_FOR_TURN,
-    "Queued",
+    *reasons.REQUEUING,
+    *(reasons.QUEUED - reasons.HELD),
     "Finished",
 )
 TIMES = ("deadline", "expectedEnd")  # fields of status.round
@@ -70,7 +84,7 @@ def build(view: JobView, pod: PodState, waiting: str) -> dict[str, Any]:
     view = replace(view, silos=silo_table.with_connected_as_ready(view.silos, rows))
     conditions = [*_conditions(view, pod, waiting, before), *_outside_interference(view)]
     conditions += [*_admitted(view), *silo_table.conditions(rows, before), *_training_warning(answer, before)]
-    conditions += _edits_without_effect(view)
+    conditions += [*_edits_without_effect(view), *final_model.conditions(view, rows)]
     round_ = _round(job, answer, before.get("round") or {}, ended="completionTime" in before)
     status: dict[str, Any] = {
         "observedGeneration": generation,
@@ -90,7 +104,7 @@ def build(view: JobView, pod: PodState, waiting: str) -> dict[str, Any]:
         ("warnings", _warnings(answer) if answer else before.get("warnings")),
         ("model", view.model),
         ("privacy", _privacy(view, answer.get("privacy") or before.get("privacy") or {})),
-        ("silos", _silos(view.silos, stage, before, answer, rows)),
+        ("silos", _silos(view.silos, stage, before, answer, rows) | _count_queued(view)),
         ("silosNotReady", _not_ready(view)),
         ("endpoint", view.url or before.get("endpoint")),
         (ANSWERED_BY, last_answering_process(obj, view.observed) if stage.server_runs else None),
@@ -106,6 +120,8 @@ def _with_times(round_: Mapping[str, Any], view: JobView, before: Mapping[str, A
     server = view.observed.server
     untimed = {name: value for name, value in round_.items() if name not in TIMES}
     if view.stage.outcome is not None or not view.stage.server_runs or not is_training(server):
+        return untimed
+    if waits_for_queued_silos(server):  # nobody knows when a queue admits a client
         return untimed
     times = zip(TIMES, (server.times.deadline, server.times.expected_end), strict=True)
     known_times = {name: at for name, at in times if at is not None}
@@ -157,7 +173,21 @@ def _not_ready(view: JobView) -> dict[str, int]:
         return {}
     busy = view.admission.turn.busy if view.admission.turn else frozenset()
     waited_for = [silo for silo in view.silos if not silo.member or silo.participant.name in busy]
-    return causes(waited_for if view.stage.waits else view.silos, busy)
+    return causes(waited_for if view.stage.waits else view.silos, busy, _queued(view))
+
+
+def _queued(view: JobView) -> frozenset[str]:
+    """Returns the silos that count as queued. An agent may still report a client that has connected meanwhile."""
+    connected = {row.name for row in read_all(view.observed.server.status) if row.state == CONNECTED}
+    return queued_or_requeuing(view.silos, view.observed) - connected
+
+
+def _count_queued(view: JobView) -> dict[str, int]:
+    """Builds status.silos.queued. The server also counts clients that have left the queue and still load their data."""
+    if view.stage.outcome is not None or view.stage.clients != "Running":
+        return {}
+    count = max(len(_queued(view)), (view.observed.server.status or {}).get("queued", 0))
+    return {"queued": count} if count else {}
 
 
 def _outside_interference(view: JobView) -> Iterable[Condition]:
@@ -200,7 +230,7 @@ def announcements(before: Object, after: Object) -> list[RecordEvent]:
         elif condition["reason"] == reasons.SERVER_NOT_ANSWERING and "completionTime" in after:
             continue  # the job has ended, so the operator needs no more answers
         elif condition["reason"] == reasons.SOME_NOT_READY:
-            if "completionTime" not in after and _has_new_trouble(condition, was):
+            if "completionTime" not in after and not only_queued(after) and _has_new_trouble(condition, was):
                 events.append(RecordEvent("Warning", condition["reason"], condition["message"]))
         elif condition["type"] in (*ANNOUNCED, *WARNINGS) and not is_unchanged and _worth_telling(condition):
             is_not_ready = condition["status"] == "False" and condition["type"] != reasons.SUSPENDED
@@ -300,7 +330,7 @@ def _too_many_denials(view: JobView) -> str:
 
 
 def _progressing(view: JobView, pod: PodState, waiting: str) -> Condition:
-    """Its reason is the job's stage. It does not change within a round, so that rounds cause no writes."""
+    """Its reason is the job's stage. Within a round only a queue changes it, so that rounds cause no writes."""
     type_ = reasons.PROGRESSING
     stage = view.stage
     server = view.observed.server
@@ -326,6 +356,8 @@ def _progressing(view: JobView, pod: PodState, waiting: str) -> Condition:
         return Condition(type_, "True", reasons.STARTING, f"the server: {pod.message}")
     if answer["reason"] == WAITING_FOR_MEMBER_LIST:
         return Condition(type_, "True", reasons.STARTING, "the silos are starting their clients")
+    if waits_for_queued_silos(server):
+        return Condition(type_, "True", reasons.WAITING_FOR_QUEUED_SILOS, answer["message"])
     if not is_training(server):
         hint = "" if answer["reason"] in (PREFLIGHT, PREPARING, WAITING_FOR_LEDGERS) else _reachability(view)
         return Condition(type_, "True", reasons.WAITING_FOR_SILOS, _too_many_denials(view) or answer["message"] + hint)
@@ -340,7 +372,8 @@ def _describe_absence(view: JobView, answer: Mapping[str, Any]) -> str:
     states = [row.state for row in read_all(answer) if row.name in members and row.name not in paused]
     if answer["phase"] == job_states.GATHERING and any(state != CONNECTED for state in states):
         return f"the next round is held back: {answer['message']}"
-    absent = states.count(DISCONNECTED)
+    expected = members - _queued(view)
+    absent = sum(row.state == DISCONNECTED and row.name in expected for row in read_all(answer))
     if not absent or answer.get("copying"):  # silos leave with the final model while the server still uploads it
         return ""
     are = "is" if absent == 1 else "are"

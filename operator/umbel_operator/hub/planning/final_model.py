@@ -1,0 +1,54 @@
+"""Names the silos that miss the final model because they were queued when their job completed. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from umbel.common import silo_rows
+from umbel_operator.conditions import Condition
+from umbel_operator.hub import reasons
+from umbel_operator.hub.observed import Object
+from umbel_operator.hub.planning.participants import SiloStatus, named
+from umbel_operator.hub.planning.view import JobView
+
+
+def with_queue_reason(view: JobView, silo: SiloStatus, row: dict[str, str], *, is_queued: bool) -> dict[str, str]:
+    """Marks the row of a silo that has taken part and was queued during the handover, until it has the final model."""
+    if not _took_part_in_complete_job(view, row):
+        return row
+    if silo.has_model and row.get("reason") in reasons.QUEUED:
+        return {name: value for name, value in row.items() if name != "reason"}
+    if is_queued and view.stage.server_runs and not silo.has_model:
+        return {"reason": "Queued", **row}
+    return row
+
+
+def conditions(view: JobView, rows: Iterable[Object]) -> Iterator[Condition]:
+    """Yields FinalModelMissed once the handover is over.
+
+    A silo is named only after its agent has seen the job's end. Until then its last report may be outdated, as when
+    the client has left the queue and finished the job between two of the agent's polls.
+    """
+    if view.stage.server_runs:
+        return
+    missed = [
+        row["name"]
+        for silo, row in zip(view.silos, rows, strict=True)
+        if _took_part_in_complete_job(view, row)
+        and row.get("reason") in reasons.QUEUED
+        and silo.reason not in (*reasons.QUEUED, *reasons.REQUEUING, *reasons.LAUNCHING, "Running")
+    ]
+    if missed:
+        message = (
+            f"the final model did not reach {named(missed)}, where the client was still queued; "
+            "download the model with `umbel model get`, and send it to the silo's administrator"
+        )
+        yield Condition(reasons.FINAL_MODEL_MISSED, "True", "StillQueued", message)
+
+
+def _took_part_in_complete_job(view: JobView, row: Object) -> bool:
+    """Whether the silo has contributed to a job that has produced a final model."""
+    spec = view.job.spec
+    is_complete = view.stage.outcome is not None and view.stage.outcome.type == reasons.COMPLETE
+    trains = spec.app.program is None and not spec.only_evaluates
+    return is_complete and trains and row.get("rounds") in (silo_rows.ALL, silo_rows.SOME)
