@@ -1,0 +1,131 @@
+"""A study at five hospitals that compares two risk models and a yes-or-no rule. One model lacks some predictions."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pandas as pd
+import pytest
+import statsmodels.api as sm
+import yaml
+from commands import umbel
+from manifests import job_manifest
+from scipy.special import expit, logit
+from sklearn.metrics import brier_score_loss, recall_score, roc_auc_score
+from statsmodels.stats.proportion import proportion_confint
+
+from umbel import Run
+
+HOSPITALS = {"a": -0.5, "b": 0, "c": 0.5, "d": 0.2, "e": -0.2}  # how far the true logit lies above the old model's
+SCRIPT = """
+import sys
+import numpy as np
+from umbel import metrics, script
+
+rows = np.genfromtxt(sys.argv[1], delimiter=",", names=True)
+
+def measure(metric, rows, scores):
+    return metrics.by_subgroup(metric, rows["died"], scores, groups={"sex": np.where(rows["female"], "f", "m")})
+
+known = rows[~np.isnan(rows["new"])]
+script.report(
+    len(rows),
+    auc_old=measure(metrics.auc, rows, rows["old"]),
+    auc_new=measure(metrics.auc, known, known["new"]),
+    rule=measure(metrics.recall, rows, rows["old"] > 0.3),
+    new_rule=measure(metrics.recall, known, known["new"] > 0.3),
+)
+"""
+
+
+@pytest.fixture
+def patients(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> pd.DataFrame:
+    """Writes each hospital's table. The new model lacks the prediction for one patient of hospital a, who has died."""
+    monkeypatch.chdir(tmp_path)
+    Path("validate.py").write_text(SCRIPT)
+    random = np.random.default_rng(0)
+    tables = {}
+    for hospital, shift in HOSPITALS.items():
+        old, marker = random.normal(-1.2, 1, 500), random.normal(0, 0.7, 500)
+        died = random.random(500) < expit(old + marker + shift)
+        columns = {
+            "died": 1 * died,
+            "old": expit(old),
+            "new": expit(old + marker),
+            "female": random.integers(0, 2, 500),
+        }
+        tables[hospital] = pd.DataFrame(columns)
+    tables["a"].loc[tables["a"].died.idxmax(), "new"] = np.nan
+    for name, table in (tables | {"sample": tables["b"][:40]}).items():
+        table.to_csv(f"{name}.csv", index=False)
+    return pd.concat(tables, names=["hospital", "row"])
+
+
+def run_study(**spec: Any) -> str:
+    """Runs the job, exports its results into the folder ``results``, and returns the console's output."""
+    spec |= {
+        "app": {"script": "validate.py", "args": ["{data}"], "sample": "sample.csv"},
+        "rounds": {"total": 0},
+        "metrics": [{"name": name} for name in ("auc_old", "auc_new", "rule", "new_rule")],
+        "silos": [{"name": name, "dataset": name, "role": "Evaluate"} for name in HOSPITALS],
+    }
+    spec["results"] = {"subgroups": {"sex": ["f", "m"]}, **spec.get("results", {})}
+    Path("job.yaml").write_text(yaml.safe_dump(job_manifest("study", spec)))
+    output = umbel("run", "job.yaml", *(f"--data={name}={name}.csv" for name in HOSPITALS), "--out", "run")
+    umbel("report", "run", "--export", "results")
+    assert Run("Complete", "", Path("run")).warnings == []
+    return output
+
+
+def test_nothing_that_is_published_gives_the_missing_patients_outcome(patients: pd.DataFrame) -> None:
+    output = run_study(privacy={"secureAggregation": "Everyone"})
+    known = patients.dropna()
+    estimates = pd.DataFrame(Run("Complete", "", Path("run")).estimates)
+    values = estimates.query("statistic == 'value' and subgroup == ''").set_index("metric")
+    assert values.value["auc_old"] == pytest.approx(roc_auc_score(patients.died, patients.old), abs=0.001)
+    assert values.value["rule"] == pytest.approx(recall_score(patients.died, patients.old > 0.3))
+    assert values.value["auc_new"] == round(roc_auc_score(known.died, known.new), 2)
+    assert "Report all metrics on the same patients" in output
+
+    # The partial metrics have no counts anywhere.
+    partial = estimates[estimates.metric.isin(["auc_new", "new_rule"])]
+    assert set(partial.statistic) == {"value"}
+    assert partial.query("subgroup != ''").examples.isna().all()
+    external = json.loads(next(Path("run").rglob("history.jsonl")).read_text())["external"]
+    assert [external["pooled"][name].keys() for name in partial.metric.unique()] == [{"interval", "fewerExamples"}] * 2
+    tables = {file.stem: file.read_text("utf-8") for file in Path("results").glob("*.csv")}
+    naming = {name for name, text in tables.items() if "auc_new" in name + text or "new_rule" in name + text}
+    assert naming == {"estimates", "metrics", "by-silo", "forest-subgroup-auc_new", "forest-subgroup-new_rule"}
+
+    # Its digits fit a patient who has survived as well as one who has died.
+    published = tuple(values.loc["new_rule", ["value", "low", "high"]])
+    found = int((patients.died.astype(bool) & (patients.new > 0.3)).sum())
+    for deaths in (known.died.sum(), known.died.sum() + 1):
+        numbers = (found / deaths, *proportion_confint(found, deaths, method="wilson"))
+        assert numbers == pytest.approx(published, abs=0.0055)
+    assert np.round(published, 2).tolist() == list(published)
+
+
+def test_each_consenting_hospital_gets_its_calibration(patients: pd.DataFrame) -> None:
+    run_study(results={"bySilo": True})
+    table = pd.read_csv("results/estimates-by-silo.csv").set_index(["metric", "silo", "statistic"]).value
+    for hospital, rows in patients.groupby("hospital"):
+        for model in ("old", "new"):
+            published = table.sort_index()[f"auc_{model}", hospital].drop("value").to_dict()
+            if rows[model].isna().any():
+                assert published == {}
+                continue
+            logits = logit(rows[model].to_numpy())
+            offset = sm.GLM(rows.died.to_numpy(), np.ones(len(rows)), sm.families.Binomial(), offset=logits)
+            expected = {
+                "calibration_slope": sm.Logit(rows.died.to_numpy(), sm.add_constant(logits)).fit(disp=0).params[1],
+                "calibration_intercept": offset.fit().params[0],
+                "observed_expected": rows.died.sum() / rows[model].sum(),
+                "brier": brier_score_loss(rows.died, rows[model]),
+            }
+            assert published == pytest.approx(expected, abs=0.001)
+    assert "auc_old: observed / expected by silo" in Path("run/report.html").read_text("utf-8")
+    assert Path("results/forest-observed_expected-auc_old.svg").exists()
