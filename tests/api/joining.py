@@ -131,10 +131,10 @@ class Agent:
             *words,
         )
 
-    def start_as_in_a_pod(self, cluster: Path, bundle: Path, *words: Any) -> None:
-        """Starts the agent with a Secret in a namespace of the silo's cluster."""
+    def start_as_in_a_pod(self, cluster: Path, bundle: Path, *words: Any, **site: Any) -> None:
+        """Starts the agent with a Secret in a namespace of the silo's cluster. ``site``: sections of its site file."""
         where = ("--kubeconfig", cluster, "--namespace", self.silo, "--hub-secret", "membership")
-        own = {"datasets": {"digits": {"volumeClaim": "digits"}}}
+        own = {"datasets": {"digits": {"volumeClaim": "digits"}}, **site}
         self._run(own, "kubernetes", *where, "--join", bundle, *words)
 
     def _run(self, more: dict[str, Any], *words: Any) -> None:

@@ -64,6 +64,7 @@ class Played:
         self.told: Callable[[], None] = lambda: None
         self.members: frozenset[str] = frozenset()
         self.total = 0
+        self._queued: frozenset[str] = frozenset()
         self._files = self._credentials(folder)
         self._stop: Any = None
         self._thread = threading.Thread(target=self._run, daemon=True)
@@ -102,6 +103,8 @@ class Played:
         history = [record(number, self._silos) for number in range(1, self._rounds + 1)]
         model = {"round": self._rounds, "digest": "sha256:0", "path": "/state/job/model"} if history else {}
         said = {"reason": "", "message": "", "history": history, "metrics": {}, "model": model, "output": None}
+        if self._queued:  # its rounds need every silo
+            said["reason"] = "WaitingForQueuedSilos"
         return {"uid": self._uid, "epoch": self._epoch, "phase": self._phase, **said}
 
     def set_members(self, silos: frozenset[str]) -> None:
@@ -109,12 +112,15 @@ class Played:
         told, self.told = self.told, lambda: None
         told()
 
+    def set_queued(self, silos: frozenset[str]) -> None:
+        self._queued = silos
+
     def apply_edits(self, values: Mapping[str, int]) -> None:
         self.total = values.get("total", self.total)
 
     def set_settings(self, own: Mapping[str, Mapping[str, Any]]) -> None: ...
     def set_keys(self, pins: Mapping[str, str]) -> None: ...
-    def set_queued(self, silos: frozenset[str]) -> None: ...
+    def set_requeuing(self, silos: frozenset[str]) -> None: ...
     def set_starting(self, silos: frozenset[str]) -> None: ...
     def set_output(self, uri: str) -> None: ...
     def ask_to_stay(self) -> None: ...

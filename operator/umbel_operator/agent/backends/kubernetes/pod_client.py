@@ -6,7 +6,7 @@ import base64
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
-from umbel_operator.agent.backends.kubernetes import manifests
+from umbel_operator.agent.backends.kubernetes import kueue, manifests
 from umbel_operator.agent.backends.kubernetes.actions import ApplyObject, CreateKeySecret, DeleteObject, SetLabels
 from umbel_operator.agent.backends.kubernetes.client_snapshot import ClientSnapshot, remove_snapshots
 from umbel_operator.agent.backends.kubernetes.diagnosis import (
@@ -265,7 +265,21 @@ class PodClient:
                 or needs_other_image(checked, existing, objects.pods)
             ):
                 complete = manifests.with_table(with_probe(checked), client, site)
-                draft.actions.append(ApplyObject(manifests.with_pause(complete, pause)))
+                self._apply_deployment(manifests.with_pause(complete, pause), existing, draft)
+
+    def _apply_deployment(self, deployment: Object, existing: Object | None, draft: Draft) -> None:
+        """Applies the Deployment. One with outdated Kueue labels is stopped and deleted before its next start."""
+        wanted_labels = kueue.site_labels(self._site)
+        labels = wanted_labels if existing is None else kueue.applied_labels(existing)
+        if existing is None or labels == wanted_labels or not deployment["spec"]["replicas"]:
+            draft.actions.append(ApplyObject(kueue.with_labels(deployment, labels)))
+        elif existing["spec"].get("replicas"):
+            stopped = {**deployment, "spec": {**deployment["spec"], "replicas": 0}}
+            draft.actions.append(ApplyObject(kueue.with_labels(stopped, labels)))
+        elif running(self._objects.pods):  # only one client may write to the state volume
+            draft.recheck_in(GOING_SECONDS)
+        else:
+            draft.actions.append(_delete("Deployment", existing))
 
     def stop(self, draft: Draft) -> None:
         """The NetworkPolicy goes last, so that a pod that is still ending is never without it."""
