@@ -108,6 +108,9 @@ class Admin:
         with contextlib.suppress(Unknown):  # an earlier version, whose rounds do not wait for queued silos
             requeuing = sorted(instructions.requeuing)
             await self._call("PUT", address, "/requeuing", job=job, namespace=namespace, body=requeuing)
+            if instructions.crashed:
+                crashed = sorted(instructions.crashed)
+                await self._call("PUT", address, "/crashed", job=job, namespace=namespace, body=crashed)
         with contextlib.suppress(Unknown):  # an earlier version, which does not know of queues
             await self._call("PUT", address, "/queued", job=job, namespace=namespace, body=sorted(instructions.queued))
 

@@ -159,6 +159,7 @@ class ServerInstructions:
         starting: The members for whose clients round 1 waits.
         timeouts: Empty if the server accepts no timeouts.
         requeuing: The members whose clients are between two allocations, but not in the queue itself.
+        crashed: The members whose clients have failed. No round stays open while such a client is queued again.
     """
 
     epoch: int
@@ -174,3 +175,4 @@ class ServerInstructions:
     starting: frozenset[str] = frozenset()
     timeouts: Timeouts = field(default_factory=dict)
     requeuing: frozenset[str] = frozenset()
+    crashed: frozenset[str] = frozenset()

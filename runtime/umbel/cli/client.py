@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import os
 import secrets
 import tempfile
@@ -28,6 +29,7 @@ from umbel.client.privacy import privacy_file
 from umbel.client.ranks.place import MAX_LOCAL_RANKS, Place, place
 from umbel.client.reporting import ending
 from umbel.common import failure, kept_log, table_variable
+from umbel.common.pausing import PAUSE_VARIABLE
 from umbel.errors import CliError, UmbelError
 from umbel.wire.credentials import Credentials
 from umbel.wire.registry import transport_for
@@ -217,6 +219,7 @@ def client_command(
         old_encoding=allow_old_encoding,
         local_ranks=ranks,
         weight=weight or 0,
+        pause_after=_pause_after(),
     )
     return run_client(
         setup,
@@ -227,6 +230,16 @@ def client_command(
         approved=approved,
         options=options,
     )
+
+
+def _pause_after() -> float | None:
+    text = os.environ.get(PAUSE_VARIABLE)
+    if not text:
+        return None
+    with contextlib.suppress(ValueError):
+        if 0 < float(text) < math.inf:
+            return float(text)
+    raise CliError(f"{PAUSE_VARIABLE}: {text!r} is not a positive number of seconds; correct it, or unset it")
 
 
 def _connector(server: str, credentials: Credentials | None, server_name: str) -> Connect:

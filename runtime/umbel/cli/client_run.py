@@ -18,7 +18,7 @@ from umbel.client.channel.process import CodeFault, DiskFault, Process
 from umbel.client.channel.requests import ClientSetup
 from umbel.client.connection import already_ended, fence, giving_up
 from umbel.client.connection.code_check import CodeCheck
-from umbel.client.connection.member import NotApproved, RefusedError
+from umbel.client.connection.member import NotApproved, Paused, RefusedError
 from umbel.client.connection.training_member import TrainingMember
 from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.eligibility.rest import Rest
@@ -52,6 +52,7 @@ class ClientOptions(NamedTuple):
 
     Attributes:
         rank_host: The address at which the other ranks reach the first rank. If empty, its host name is used.
+        pause_after: The idle seconds after which the client pauses, or None if it stays.
     """
 
     place: Place
@@ -64,6 +65,7 @@ class ClientOptions(NamedTuple):
     old_encoding: bool
     local_ranks: int
     weight: int
+    pause_after: float | None = None
 
 
 def run_client(
@@ -85,6 +87,9 @@ def run_client(
                 run = _follow if options.place.rank else partial(_take_part, approved=approved)
                 work = run(replace(setup, workdir=own, algorithm=algorithm), connect, credentials, options)
             return asyncio.run(_saying_why(work, setup, connect, options))
+    except Paused:
+        ending.say_paused(options.reports)
+        return exit_codes.PAUSED
     except DiskFault as error:
         click.echo(f"umbel: {error}", err=True)
         return exit_codes.UNUSABLE_DISK
@@ -181,6 +186,7 @@ async def _take_part(
                 protection=protection,
                 weight=options.weight,
                 code_check=check,
+                pause_after=options.pause_after,
             )
             return await member.run(), code.job_uid
 
@@ -200,7 +206,7 @@ async def _take_part(
 
     async def leave() -> None:
         if member is not None:
-            await member.leave(options.stop_seconds)
+            await member.leave(options.stop_seconds, requeues="SLURM_JOB_ID" in os.environ)
 
     status = await until_stopped(_fenced(take_part(), options.token) if options.token else take_part(), leave)
     ignore_term()

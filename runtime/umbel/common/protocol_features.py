@@ -74,3 +74,7 @@ NO_SCALING: Final = "scaling:none"
 # Since 0.9.0. In Hello, the client supports subgroups and masks in an evaluation job. In Welcome, this is an evaluation
 # job, whose server takes the squares of a mean's values.
 EVALUATION_JOB: Final = "evaluation-job"
+# Since 0.10.0. A client that was told to end says so, and gets no further task.
+LEAVING: Final = "leaving"
+# Since 0.10.0. In Hello, the client would exit while it is idle. In Welcome, it is started again when there is work.
+PAUSING: Final = "pausing"

@@ -126,6 +126,7 @@ class Coordinator:
         self._site_weights: Mapping[str, int] = {}  # those that count in the open attempt
         self._unsummed: list[Accepted] = []
         self._pending_receipts: dict[str, int] = {}  # of the open attempt
+        self._idle_seconds = 0.0  # the engine's, when the current phase began
         self._failure: ev.CannotContinue | None = None  # the strategy has raised
         self.failure_frames: list[str] = []  # the traceback of that, without any value
 
@@ -184,7 +185,8 @@ class Coordinator:
         for action in self.engine.handle(event, now):
             if isinstance(action, do.Fold):
                 self._unsummed.append((arrival, admitted))
-                self.recorder.add_update(arrival, admitted.examples, now, site_weight=event.silo in self._site_weights)
+                has_weight = event.silo in self._site_weights
+                self.recorder.add_update(arrival, admitted.examples, now - action.away_seconds, site_weight=has_weight)
                 if receipt:
                     self._pending_receipts[event.silo] = receipt
                 self._host.act(action)
@@ -250,6 +252,7 @@ class Coordinator:
             case do.Commit():
                 self.flush()
                 record = recorder.close_round(action, host.clock())
+                self._note_idle_time(record, "train")
                 host.queue(partial(self._commit, action, record, engine.snapshot_after_commit()))
             case do.Abandon():
                 self.flush()  # adding an update to the sum also erases it from memory
@@ -257,7 +260,9 @@ class Coordinator:
                 if action.round == 1:
                     self.columns.follow_majority()
                 if action.reason != reasons.SCRIPTS_ENDED:  # that attempt has only found the end of the job
-                    host.queue(partial(self._publish, recorder.abandon(action, host.clock()), engine.snapshot()))
+                    record = recorder.abandon(action, host.clock())
+                    self._note_idle_time(record, "train")
+                    host.queue(partial(self._publish, record, engine.snapshot()))
             case do.OpenEvaluation():
                 recorder.open_evaluation(may_be_best=action.round > 0 or not engine.total)
             case do.CloseEvaluation():
@@ -270,7 +275,15 @@ class Coordinator:
                 host.queue(partial(self._save, action, engine.snapshot()))
         host.act(action)
 
+    def _note_idle_time(self, record: RoundRecord, phase: str) -> None:
+        """Adds the idle time since the last phase to the record of the phase that ends now."""
+        seconds = self.engine.idle_seconds - self._idle_seconds
+        self._idle_seconds = self.engine.idle_seconds
+        if seconds:
+            record.idle_seconds[phase] = round(min(seconds, record.seconds[phase]), 4)
+
     def _open_round(self, action: do.OpenRound) -> None:
+        self._idle_seconds = self.engine.idle_seconds
         self._cohort = action.cohort
         self._pending_receipts = {}
         self.recorder.open_round(action, self._host.clock(), self._host.date())
@@ -351,6 +364,7 @@ class Coordinator:
         if new_best and not action.is_initial:
             await self._storage.keep_best(record, new_best)
         record.lap("evaluate", host.clock())
+        self._note_idle_time(record, "evaluate")
         withheld = recorder.explain_withheld(record, released)
         self.handle(ev.Evaluated(action.round, released.values, released.infinite, released.noise, withheld=withheld))
 

@@ -22,8 +22,9 @@ class RoundRecord:
 
     Attributes:
         seconds: The duration of each phase.
-        client_seconds: The sum over all updates of the time from the round's opening until the update arrived. None
-            unless it may be released.
+        client_seconds: The sum over all updates of the time from the round's opening until the update arrived, without
+            queues and pauses. None unless it may be released.
+        idle_seconds: For how much of the phases train and evaluate every silo with a task was queued or paused.
         withheld: The number of values that were not released, by reason.
         clipped: The number of silos whose value was outside the declared range, by phase and metric.
         best: The description of this round's model if it is the best so far.
@@ -51,6 +52,7 @@ class RoundRecord:
     bytes_up: int = 0
     bytes_down: int = 0
     client_seconds: float | None = None
+    idle_seconds: dict[str, float] = field(default_factory=dict)
     withheld: dict[str, int] = field(default_factory=dict)
     clipped: dict[str, dict[str, int]] = field(default_factory=dict)
     best: dict[str, Any] = field(default_factory=dict)
@@ -132,6 +134,7 @@ class RoundRecord:
             "reason": self.reason,
             "started": round(self.started, 3),
             "seconds": {phase: round(value, 4) for phase, value in self.seconds.items()},
+            **({"idleSeconds": dict(self.idle_seconds)} if self.idle_seconds else {}),
             "invited": counts.invited if counts else 0,
             "full": counts.full if counts else 0,
             "partial": counts.partial if counts else 0,
@@ -190,6 +193,7 @@ class RoundRecord:
             bytes_up=data["bytesUp"],
             bytes_down=data["bytesDown"],
             client_seconds=data.get("clientSeconds"),
+            idle_seconds=dict(data.get("idleSeconds", {})),
             withheld=dict(data["withheld"]),
             clipped={phase: dict(counts) for phase, counts in data.get("clipped", {}).items()},
             update_error=data.get("updateError"),

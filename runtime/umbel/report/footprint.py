@@ -1,9 +1,9 @@
 """Estimates the energy and the CO2e of a job from the records of its rounds.
 
 A client computes from the beginning of a round until its update has arrived, and while it evaluates. For the rest of
-the round it waits; the time before the round is opened does not count. What a client did that sent no update is not
-known: it counts as computing until the round closed, unless it declined. So the estimate is rather too high than too
-low.
+the round it waits; the time before the round is opened does not count, and neither does the time in which the round
+only waits for queued or paused silos. What a client did that sent no update is not known: it counts as computing until
+the round closed, unless it declined. So the estimate is rather too high than too low.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class Footprint:
 
 def footprint(records: Sequence[Record], energy: Energy) -> Footprint:
     computing = sum(map(_computing_seconds, records))
-    present = sum(record.invited * (sum(record.seconds.values()) - record.seconds["gather"]) for record in records)
+    present = sum(record.invited * _open_seconds(record) for record in records)
     total_seconds = sum(sum(record.seconds.values()) for record in records)
     moved = sum(record.bytes_up + record.bytes_down for record in records)
     in_data_center = energy.server_watts * energy.pue / JOULES
@@ -52,6 +52,10 @@ def footprint(records: Sequence[Record], energy: Energy) -> Footprint:
     )
 
 
+def _open_seconds(record: Record) -> float:
+    return sum(record.seconds.values()) - record.seconds["gather"] - sum(record.idle_seconds.values())
+
+
 def _computing_seconds(record: Record) -> float:
     """Returns the seconds for which clients computed in a round, added up."""
     arrived = record.counts["full"] + record.counts["partial"]
@@ -59,6 +63,6 @@ def _computing_seconds(record: Record) -> float:
     without_timing = record.invited - declined
     if record.client_seconds is not None:
         without_timing -= arrived
-    train = record.seconds["train"]
-    evaluate = record.seconds["evaluate"]
+    train = record.seconds["train"] - record.idle_seconds.get("train", 0.0)
+    evaluate = record.seconds["evaluate"] - record.idle_seconds.get("evaluate", 0.0)
     return (record.client_seconds or 0.0) + max(0, without_timing) * train + record.invited * evaluate

@@ -98,6 +98,7 @@ class Record:
         client_seconds: The time from the opening of the round until each update arrived, summed over the updates. None
             if it was not released.
         seconds: The duration of each phase.
+        idle_seconds: For how much of a phase every silo with a task was queued or paused.
         counts: The number of members, by outcome.
         train: The released training metrics.
         evaluate: The released evaluation metrics.
@@ -137,6 +138,7 @@ class Record:
     best: bool = False  # spec.model.keep has kept this round's model
     by_silo: Mapping[str, SiloResults] = field(default_factory=dict)  # with spec.results.bySilo, by the silo's name
     external: SiloResults | None = None  # pooled over the test silos
+    idle_seconds: Mapping[str, float] = field(default_factory=dict)
     absent: int = 0  # silos that every round asks, and that were not there to be invited
     restored_round: int = 0  # the one whose model this closing round has brought back
     omitted: Mapping[str, int] = field(default_factory=dict)  # training silos that are not behind a pooled value
@@ -188,6 +190,7 @@ def parse(data: Mapping[str, Any]) -> Record:
         bytes_down=int(data.get("bytesDown") or 0),
         client_seconds=None if spent is None else float(spent),
         seconds={p: float((data.get("seconds") or {}).get(p) or 0.0) for p in PHASES},
+        idle_seconds=_finite(data.get("idleSeconds")),
         counts={o: _count(data.get(o)) for o in OUTCOMES},
         train=_finite(data.get("train")),
         evaluate=_finite(data.get("evaluate")),

@@ -20,7 +20,7 @@ class OpenRound:
     Attributes:
         cohort: The number of examples of each invited member. These numbers remain the attempt's weights even if a silo
             later declares another number. In buffered mode the cohort includes the standbys, which get their `SendTask`
-            later in the attempt, or never.
+            later in the attempt, or never. So do queued and paused silos.
         planned_steps: The mean number of steps that earlier updates planned, or 0 if there were none. FedNova's cap
             uses this number.
     """
@@ -97,7 +97,7 @@ class EndSession:
     """The action to end a member's session.
 
     Attributes:
-        reason: A name of the protocol's RefusalReason: NOT_A_MEMBER, REPLACED or COME_BACK.
+        reason: A name of the protocol's RefusalReason: NOT_A_MEMBER, REPLACED, COME_BACK or PAUSED.
         retry_after: The seconds after which the member should reconnect, or 0 for any time.
     """
 
@@ -115,6 +115,7 @@ class Fold:
         examples: The number that the silo had declared when the attempt began.
         rescale: The factor for the trained components: 1.0 except for partial and stale updates. See
             `umbel.rounds.attempt.scale_of_update`.
+        away_seconds: For how much of the attempt the silo was queued or paused.
     """
 
     silo: str
@@ -122,6 +123,7 @@ class Fold:
     attempt: int
     examples: int
     rescale: float
+    away_seconds: float = 0.0
 
 
 @value
@@ -178,7 +180,8 @@ class Abandon:
     Attributes:
         reason: One of `umbel.rounds.reasons`.
         counted: Whether the attempt counts towards maxConsecutiveAbandoned. An attempt does not count if it was
-            interrupted by a suspension, a lowered total or the end of the job.
+            interrupted by a suspension, a lowered total or the end of the job, or if its silos were only not eligible
+            or went back into a queue.
     """
 
     round: int

@@ -113,10 +113,14 @@ class Attempt(TrainingTask):
         goal: The number of updates that ends the attempt early.
         quorum: The number of updates that suffices at the deadline. A change of the job's quorum applies only to later
             attempts.
-        own_tasks: The task of each member that began in an earlier attempt, or as a standby.
+        own_tasks: The task of each member that began in an earlier attempt, as a standby, or after a queue.
         other_tasks: The distinct tasks in ``own_tasks`` whose time is not up yet, oldest first.
         oldest_round: The earliest round of a task taken over from an earlier attempt, or 0 if there is none.
         continues: Whether the members that are still training continue although the attempt has ended.
+        is_held: Whether the quorum needs a queued silo now; see `umbel.rounds.queued_silos`.
+        was_held: Whether it has at any time.
+        requeued: The members that have come back from a queue during the attempt.
+        away_seconds: For how much of the attempt each member that has come back was queued or paused.
     """
 
     goal: int
@@ -140,6 +144,11 @@ class Attempt(TrainingTask):
     by_trainer: bool = False  # a trainer has loaded their weights by itself
     restored_rounds: set[int] = field(default_factory=set)  # whose models their weights are; 0 if that is unknown
     is_ending: bool = False  # it follows the last round, only so that the scripts run to their ends
+    opened_at: float = 0.0
+    is_held: bool = False
+    was_held: bool = False
+    requeued: set[str] = field(default_factory=set)
+    away_seconds: dict[str, float] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         self.training = dict(self.cohort)
@@ -149,15 +158,32 @@ class Attempt(TrainingTask):
 
     def start_standby(self, silo: str, examples: int, settings: RoundSettings, now: float) -> None:
         """Add a standby to the cohort, with a deadline of its own."""
+        self.restart_timeout(silo, settings, now)
+        self.cohort[silo] = CohortMember(examples)
+        self.training[silo] = self.cohort[silo]
+        self.awaited_examples += examples
+        self.replaced += 1
+
+    def restart_timeout(self, silo: str, settings: RoundSettings, now: float) -> None:
+        """Gives a member a task of its own, with a full timeout from now."""
         deadline = now + settings.timeout
         task = TrainingTask(self.round, self.number, deadline, deadline - settings.grace, timeout=settings.timeout)
         self.own_tasks[silo] = task
         # Its deadline is the latest one, unless the timeout was lowered.
         bisect.insort(self.other_tasks, task, key=attrgetter("deadline"))
-        self.cohort[silo] = CohortMember(examples)
-        self.training[silo] = self.cohort[silo]
-        self.awaited_examples += examples
-        self.replaced += 1
+
+    def note_return(self, silo: str, left_at: float, now: float, *, from_queue: bool) -> None:
+        """Notes that an awaited member is back from a queue or a pause."""
+        self.away_seconds[silo] = self.away_seconds.get(silo, 0.0) + now - max(left_at, self.opened_at)
+        if from_queue:
+            self.requeued.add(silo)
+
+    @property
+    def last_deadline(self) -> float:
+        """The deadline of the attempt, or that of an awaited member which has come back from a queue after it."""
+        if not self.was_held:
+            return self.deadline
+        return max([self.deadline, *(self.get_task(silo).deadline for silo in self.training)])
 
     def get_task(self, silo: str) -> TrainingTask:
         """Returns a member's task: that of this attempt, or its own."""
@@ -221,7 +247,9 @@ class Attempt(TrainingTask):
         enough = self.accepted >= self.quorum and self.accepted_examples >= settings.min_examples
         if enough and self.accepted >= self.goal:
             return Verdict(commit=True, reason="", deadline=False)
-        if now >= self.deadline:
+        if self.is_held:
+            return None
+        if now >= self.last_deadline:
             reason = "" if enough else self._name_shortage(self.accepted, reasons.QUORUM_NOT_REACHED)
             return Verdict(commit=enough, reason=reason, deadline=True)
         if all_gone_at is not None and all_gone_at <= now:
@@ -284,7 +312,7 @@ class Attempt(TrainingTask):
 
     def list_wake_times(self, all_gone_at: float | None) -> list[float]:
         """Returns the times at which the verdict may change, or the wrap-up is due, without an event."""
-        moments = [task.overdue_at for task in (self, *self.other_tasks[:1])]
+        moments = [task.overdue_at for task in (self, *self.other_tasks[: None if self.was_held else 1])]
         moments += [task.wrap_up_at for task in self.next_to_wrap_up()]
         return moments if all_gone_at is None else [*moments, all_gone_at]
 
@@ -339,6 +367,7 @@ def new_attempt(
         goal=goal,
         quorum=settings.quorum,
         cohort=participants,
+        opened_at=now,
     )
     attempt.timeout = settings.timeout
     if previous is not None:

@@ -22,7 +22,7 @@ from typing import Any
 from umbel.job import FederatedJob
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
-from umbel.rounds import handlers, preflight, transitions
+from umbel.rounds import handlers, preflight, queued_silos, transitions
 from umbel.rounds.attempt import Attempt, CohortMember, TrainingTask, scale_of_update
 from umbel.rounds.members.membership import Membership
 from umbel.rounds.state import Phase, State
@@ -84,6 +84,8 @@ class Engine:
         state = self._state
         if not state.settings.suspended and not state.saved.outcome:
             state.saved.active_seconds += now - state.now
+            if state.membership.queues:
+                queued_silos.count_time(state, now - state.now)
         state.now = now
 
     def _request_save_if_due(self) -> None:
@@ -150,6 +152,23 @@ class Engine:
     def patience(self) -> float:
         """See `umbel.common.patience.patience_seconds`."""
         return self._state.settings.patience
+
+    @property
+    def idle_seconds(self) -> float:
+        """The time since the engine's start in which no silo computed, because they were queued or paused."""
+        return self._state.idle_seconds
+
+    @property
+    def allows_pauses(self) -> bool:
+        return queued_silos.applies(self._state)
+
+    @property
+    def paused(self) -> frozenset[str]:
+        return frozenset(self._state.membership.queues.paused)
+
+    def list_paused_without_work(self) -> frozenset[str]:
+        """Returns the paused silos for which the job has no work."""
+        return self.paused.difference(queued_silos.list_awaited(self._state))
 
     def preflight_is_due(self) -> bool:
         return preflight.is_due(self._state)

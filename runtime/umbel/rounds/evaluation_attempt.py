@@ -23,6 +23,10 @@ class EvaluationAttempt:
         anonymous_counts: Under secure aggregation, the number of silos that report each metric that only some silos
             have. Which silos they are stays unknown.
         tested: The ``test_silos`` that have answered. Their results affect no decision.
+        is_held: Whether the evaluation needs a queued silo now; see `umbel.rounds.queued_silos`.
+        was_held: Whether it has at any time.
+        awaits_test_silos: Whether it is also held for queued test silos.
+        extra_seconds: By how much the deadline is later for each silo that got its task late.
     """
 
     round: int
@@ -39,11 +43,30 @@ class EvaluationAttempt:
     unable: set[str] = field(default_factory=set)  # those in ``declined`` whose code cannot evaluate the model
     ineligible: set[str] = field(default_factory=set)  # those in ``declined`` that could do it at another time
     masked: frozenset[str] = frozenset()  # those that have answered, and are asked for the secure sum
+    is_held: bool = False
+    was_held: bool = False
+    awaits_test_silos: bool = False
+    extra_seconds: dict[str, float] = field(default_factory=dict)
     _reporters: dict[str, set[str]] = field(default_factory=dict)
 
     @property
     def invited(self) -> int:
         return len(self.awaited) + len(self.counted) + len(self.tested) + len(self.declined)
+
+    def has_invited(self, silo: str) -> bool:
+        return any(silo in silos for silos in (self.awaited, self.counted, self.tested, self.declined))
+
+    def deadline_of(self, silo: str) -> float:
+        return self.deadline + self.extra_seconds.get(silo, 0.0)
+
+    def restart_timeout(self, silo: str, now: float) -> None:
+        """Gives a silo a full timeout from now."""
+        self.extra_seconds[silo] = now + self.timeout - self.deadline
+
+    @property
+    def last_deadline(self) -> float:
+        """The latest deadline of an awaited silo."""
+        return max(map(self.deadline_of, self.awaited), default=self.deadline) if self.extra_seconds else self.deadline
 
     def check_upload(self, silo: str) -> tuple[str, str] | None:
         """Returns (code, reason) to answer metrics of ``silo`` with, or None if they are still awaited."""
@@ -103,4 +126,6 @@ class EvaluationAttempt:
         Args:
             all_gone_at: When the last awaited member counts as gone. None while an awaited member is connected.
         """
-        return self.deadline if all_gone_at is None else min(self.deadline, all_gone_at)
+        if self.is_held:
+            return math.inf
+        return self.last_deadline if all_gone_at is None else min(self.last_deadline, all_gone_at)

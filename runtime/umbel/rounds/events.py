@@ -65,6 +65,27 @@ class Left:
 
 
 @value
+class Leaving:
+    """A client was told to end. It still sends the result of its open task, but takes no other.
+
+    Attributes:
+        requeues: Whether the client runs in a batch job, so that its next process has to wait in a queue.
+    """
+
+    silo: str
+    session: int
+    requeues: bool = False
+
+
+@value
+class PauseAsked:
+    """An idle client asks whether it may exit until there is work. The engine agrees with `EndSession`."""
+
+    silo: str
+    session: int
+
+
+@value
 class UpdateArrived:
     """A whole update is in memory, and its bytes have passed every check.
 
@@ -250,6 +271,21 @@ class QueuedChanged:
 
 
 @value
+class RequeuingChanged:
+    """The operator reports the members whose allocations have ended, and whose clients are not in the queue yet or are
+    just leaving it. Unlike `QueuedChanged`, this shortens no wait."""
+
+    silos: frozenset[str]
+
+
+@value
+class ClientsCrashed:
+    """The operator reports members whose clients have crashed. No round is held for their way through the queue."""
+
+    silos: frozenset[str]
+
+
+@value
 class StartingChanged:
     """A report of the members whose processes are alive, from whoever has started them. No round or evaluation opens
     before each of them has joined once, for ten minutes at most.
@@ -315,6 +351,8 @@ Event = (
     | ClientFailed
     | Declared
     | Left
+    | Leaving
+    | PauseAsked
     | UpdateArrived
     | UpdateSpoiled
     | Declined
@@ -328,6 +366,8 @@ Event = (
     | Evaluated
     | MembersChanged
     | QueuedChanged
+    | RequeuingChanged
+    | ClientsCrashed
     | StartingChanged
     | PreflightChanged
     | SettingsEdited

@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from umbel.common import job_states
 from umbel.rounds import actions as do
-from umbel.rounds import budget, judging, reasons, scripts, transitions
+from umbel.rounds import budget, judging, queued_silos, reasons, scripts, transitions
 from umbel.rounds import events as ev
 from umbel.rounds.attempt import (
     BUDGET_SPENT,
@@ -21,6 +21,7 @@ from umbel.rounds.attempt import (
     MemberProgress,
     scale_of_update,
 )
+from umbel.rounds.members.queues import QueueReport
 from umbel.rounds.state import STARTING_SECONDS, Phase, State
 
 
@@ -37,11 +38,16 @@ def handle(state: State, event: ev.Event) -> None:
         case ev.Declared():
             state.membership.declare(event.silo, event.session, event.examples)
         case ev.Left():
-            _on_left(state, event)
+            state.end_session(event.silo, event.session)
+        case ev.Leaving():
+            if state.membership.patient and state.membership.session_number(event.silo) == event.session:
+                state.leaving[event.silo] = event
+        case ev.PauseAsked():
+            _on_pause_asked(state, event)
         case ev.MembersChanged():
             _on_members_changed(state, event.silos)
-        case ev.QueuedChanged():
-            state.membership.set_queued(event.silos, state.now)
+        case ev.QueuedChanged() | ev.RequeuingChanged() | ev.ClientsCrashed():
+            _on_queue_report(state, event)
         case ev.StartingChanged():
             state.starting = event
         case ev.PreflightChanged():
@@ -96,7 +102,8 @@ def _extend_deadlines(state: State) -> None:
     evaluation = state.evaluation
     if state.phase is Phase.EVALUATING and evaluation is not None and evaluation.extend(settings.evaluation_timeout):
         for silo in sorted(evaluation.awaited):
-            state.send_extension(silo, evaluation.round, evaluation.attempt, evaluation.deadline, evaluation=True)
+            deadline = evaluation.deadline_of(silo)
+            state.send_extension(silo, evaluation.round, evaluation.attempt, deadline, evaluation=True)
 
 
 # ---- members
@@ -108,32 +115,43 @@ def _on_joined(state: State, event: ev.Joined) -> None:
         state.actions.append(do.EndSession(event.silo, event.session, "NOT_A_MEMBER"))
         return
     participations_left = event.participations_left if state.settings.max_participations else None
+    was_expected = bool(membership.queues) and queued_silos.welcome_back(state, event.silo)
     replaced = membership.join(event.silo, event.session, event.examples, participations_left)
     if replaced is not None:
         state.actions.append(do.EndSession(event.silo, replaced, "REPLACED"))
     if replaced == event.session:  # the silo has a newer session already
         return
+    state.leaving.pop(event.silo, None)
     budget.note_client(state, event.silo, repeats_for_free=event.repeats_for_free)
     if membership.end_outage(state.now) and not state.settings.gather_is_set:
         state.gathering_since = state.now  # or a round would open with the first quorum that is back
     # A member that still owes a result gets its task again, since it may have lost it with its session.
     attempt = state.attempt_in_training()
     if attempt is not None and event.silo in attempt.training:
-        state.send_training(event.silo, attempt)
+        if not attempt.was_held or state.now < attempt.get_task(event.silo).deadline:
+            state.send_training(event.silo, attempt)
     elif state.phase is Phase.EVALUATING and state.evaluation is not None and event.silo in state.evaluation.awaited:
         state.send_evaluation(event.silo, state.evaluation)
     else:
         return
-    if not event.reconnected:
+    if not event.reconnected and not was_expected:
         membership.note_restart(event.silo)
 
 
-def _on_left(state: State, event: ev.Left) -> None:
+def _on_pause_asked(state: State, event: ev.PauseAsked) -> None:
+    """A client that gets no answer stays. Its task may be on its way."""
+    if state.membership.session_number(event.silo) == event.session and queued_silos.may_pause(state, event.silo):
+        state.end_session(event.silo, event.session)
+        state.membership.queues.paused.add(event.silo)
+        state.actions.append(do.EndSession(event.silo, event.session, "PAUSED"))
+
+
+def _on_queue_report(state: State, event: QueueReport) -> None:
     membership = state.membership
-    if membership.patient and membership.session_number(event.silo) == event.session:
-        was_training = state.attempt is not None and event.silo in state.attempt.training
-        membership.note_leaving(event.silo, was_training=was_training)
-    membership.leave(event.silo, event.session, state.now)
+    if isinstance(event, ev.QueuedChanged):
+        membership.set_queued(event.silos, state.now)
+    if membership.patient:
+        membership.queues.take_report(event, membership.sessions, loaded_at=state.now + membership.timeout)
 
 
 def _on_members_changed(state: State, silos: frozenset[str]) -> None:
@@ -194,7 +212,8 @@ def _on_update_arrived(state: State, event: ev.UpdateArrived) -> None:
     if state.settings.has_script:
         state.saved.lost_rounds = max(state.saved.lost_rounds, event.lost_rounds)
     examples = state.attempt.cohort[event.silo].examples
-    state.actions.append(do.Fold(event.silo, state.attempt.round, state.attempt.number, examples, scale))
+    away_seconds = state.attempt.away_seconds.get(event.silo, 0.0)
+    state.actions.append(do.Fold(event.silo, state.attempt.round, state.attempt.number, examples, scale, away_seconds))
 
 
 def _on_update_spoiled(state: State, event: ev.UpdateSpoiled) -> None:
@@ -272,7 +291,9 @@ def _on_unmasked(state: State, event: ev.Unmasked | ev.UnmaskFailed | ev.Evaluat
     assert attempt is not None
     assert outcomes is not None
     if isinstance(event, ev.UnmaskFailed):
-        return transitions.abandon(state, attempt, event.reason, outcomes, counted=True)
+        has_requeued = not queued_silos.list_queued(state).isdisjoint(attempt.survivors())
+        excused = has_requeued and event.reason == reasons.UNMASKING_FAILED
+        return transitions.abandon(state, attempt, event.reason, outcomes, counted=not excused)
     # The masks hide each silo's planned steps. Only their sum and count are used, so 30 steps of 3 become [30, 0, 0].
     attempt.planned = [event.planned_steps] + [0] * (event.planning - 1) if event.planning else []
     # Until now, every masked update has counted as a full one.

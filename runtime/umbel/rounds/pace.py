@@ -12,9 +12,14 @@ LAST_SHARE = 0.25  # of the job's deadline
 
 @dataclass(slots=True)
 class RoundPace:
-    """The active seconds of the latest rounds, each from its opening to the end of its evaluation."""
+    """The active seconds of the latest rounds, each from its opening to the end of its evaluation.
+
+    Waits for queued silos are not part of these, but are added up in ``queue_seconds``. They are long and rare, so a
+    median would miss them.
+    """
 
     durations: list[float] = field(default_factory=list)
+    queue_seconds: float = 0.0
 
     def note_round(self, seconds: float) -> None:
         self.durations = [*self.durations, round(seconds, 3)][-RECENT_ROUNDS:]

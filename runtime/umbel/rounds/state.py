@@ -12,7 +12,7 @@ from umbel.manifest.fields.rounds import MAX_SILOS
 from umbel.rounds import actions as do
 from umbel.rounds.attempt import Attempt, CohortMember, TrainingTask
 from umbel.rounds.evaluation_attempt import EvaluationAttempt
-from umbel.rounds.events import PreflightChanged, StartingChanged
+from umbel.rounds.events import Leaving, PreflightChanged, StartingChanged
 from umbel.rounds.example_counts import ExampleCounts
 from umbel.rounds.members.membership import Membership
 from umbel.rounds.saved_state import SavedState
@@ -65,7 +65,7 @@ class State:
         self.apply_timeouts()
         self.phase = Phase.GATHERING
         self.gathering_since = now
-        self.round_opened_at: float | None = None  # in active seconds; None if an earlier process opened the round
+        self.round_opened_at: float | None = None  # in `working_seconds`; None if an earlier process opened it
         self.attempt: Attempt | None = None
         self.outcomes: do.RoundOutcomes | None = None  # kept while an attempt is being committed
         self.evaluation: EvaluationAttempt | None = None
@@ -89,7 +89,24 @@ class State:
         self.takes_closing: bool | None = None  # the kind of update for this round, once scripts have sent both
         self.takes_best_round = 0  # the one that closing updates have to name, once they have named several
         self.without_best: set[str] = set()  # the silos whose closing updates did not have the best weights
+        self.leaving: dict[str, Leaving] = {}  # the connected silos that take no further task
+        self.idle_seconds = 0.0  # in this process, in which every silo with a task was queued or paused
         self.actions: list[do.Action] = []
+
+    @property
+    def working_seconds(self) -> float:
+        """The job's active time without its waits for queued silos."""
+        return self.saved.active_seconds - self.saved.pace.queue_seconds
+
+    def end_session(self, silo: str, session: int) -> None:
+        """Notes that a session has ended, or gets no further task."""
+        membership = self.membership
+        if membership.patient and membership.session_number(silo) == session:
+            membership.note_leaving(silo, was_training=self.attempt is not None and silo in self.attempt.training)
+            leaving = self.leaving.pop(silo, None)
+            if leaving is not None and leaving.requeues:
+                membership.queues.expect_report(silo, self.now + membership.timeout)
+        membership.leave(silo, session, self.now)
 
     def apply_timeouts(self) -> None:
         """Sets how long absent members are waited for. That follows the settings, the members and the last rounds."""
@@ -221,7 +238,7 @@ class State:
         ]
 
     def send_evaluation(self, silo: str, evaluation: EvaluationAttempt) -> None:
-        self._send_task(silo, evaluation.round, evaluation.attempt, evaluation.deadline, evaluation=True)
+        self._send_task(silo, evaluation.round, evaluation.attempt, evaluation.deadline_of(silo), evaluation=True)
 
     def _send_task(self, silo: str, round: int, attempt: int, deadline: float, *, evaluation: bool) -> None:
         session = self.membership.session_number(silo)

@@ -8,6 +8,7 @@ released.
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
@@ -17,7 +18,7 @@ from umbel.common.failure import DATA, MEMORY
 from umbel.job import FederatedJob
 from umbel.manifest.fields.rounds import GATHER_SECONDS
 from umbel.rounds import actions as do
-from umbel.rounds import budget, judging, preflight, reasons, scripts
+from umbel.rounds import budget, judging, preflight, queued_silos, reasons, scripts
 from umbel.rounds.actions import RoundOutcomes
 from umbel.rounds.attempt import Attempt, MemberProgress, Verdict, new_attempt
 from umbel.rounds.cohort import CONCURRENCY_FACTOR, replace_finished, select_cohort
@@ -44,6 +45,9 @@ DECLINED = {  # by the protocol's names of the reasons
 
 
 def advance(state: State) -> None:
+    queues = state.membership.queues
+    if queues.paused and not queued_silos.applies(state):  # after an edit of the job; the operator then wakes them
+        queues.paused.clear()
     while _step(state):
         pass
 
@@ -103,6 +107,8 @@ def _announce_end(state: State) -> None:
 def _step_gathering(state: State) -> bool:
     """Chooses what follows while no round is open. Like all steps, it returns whether another may follow at once."""
     settings = state.settings
+    for silo in sorted(state.leaving.keys() - state.get_stragglers().keys()) if state.leaving else ():
+        state.end_session(silo, state.leaving[silo].session)
     state.end = state.end or preflight.find_failure(state) or _check_test_silo_sizes(state)
     state.awaits_ledgers = False
     if state.end is None and preflight.describe_wait(state):
@@ -128,7 +134,8 @@ def _step_gathering(state: State) -> bool:
         return state.end is not None or _open_round(state)
     # All rounds are done. The last model lacks its evaluation if the total was lowered, or is 0.
     if budget.may_evaluate(state) and state.saved.evaluated < committed:
-        return _has_gathered(state, wanted=state.membership.member_count()) and _open_evaluation(state)
+        everybody = state.membership.member_count()
+        return _has_gathered(state, wanted=everybody, needs_counts=False) and _open_evaluation(state)
     message = "the evaluation is done" if state.job.spec.only_evaluates else f"{committed} rounds committed"
     end = do.Finish(job_states.COMPLETE, reasons.ALL_ROUNDS_COMMITTED, message)
     if (committed or state.membership.test_silos) and scripts.defer_completion(state, end) is None:
@@ -173,13 +180,21 @@ def _end_for_exhausted_pool(state: State) -> do.Finish:
     return do.Finish(job_states.COMPLETE if done else job_states.FAILED, reasons.BUDGET_SPENT, message)
 
 
-def _has_gathered(state: State, *, wanted: int) -> bool:
+def _has_gathered(state: State, *, wanted: int, needs_counts: bool = True) -> bool:
     """Whether enough members are available: ``wanted``, or the quorum once the others have been waited for.
 
     If the members together hold fewer examples than may be released, the round could only be abandoned. It does not
     open then.
+
+    Args:
+        needs_counts: See `queued_silos.find_absent_invitees`.
     """
+    if queued_silos.is_everybody_queued(state):
+        return False
     available, examples = state.membership.available_totals()
+    absent_invitees = queued_silos.find_absent_invitees(state, needs_counts=needs_counts)
+    available += len(absent_invitees)
+    examples += sum(absent_invitees.values())
     if available < state.settings.quorum or examples < state.settings.min_examples or state.awaits_starters():
         return False
     complete = available >= min(wanted, state.membership.quorum_member_count())
@@ -215,10 +230,11 @@ def _open_round(state: State) -> bool:
     number = state.saved.attempt + 1
     _drop_absent_stragglers(state)
     invited, standby = select_cohort(state, goal, round, number)
+    invited |= queued_silos.find_absent_invitees(state)
     state.saved.attempt = number
     if number == 1:
-        state.round_opened_at = state.saved.active_seconds
-        state.saved.absences.opened_at = state.round_opened_at
+        state.round_opened_at = state.working_seconds
+        state.saved.absences.opened_at = state.saved.active_seconds
     if state.settings.noise is not None:  # every attempt counts in the published ε, also one that will be abandoned
         state.saved.trainings += 1
     state.unsaved = True
@@ -280,7 +296,9 @@ def _step_training(state: State) -> bool:
         _cancel_training(state, attempt)
         abandon(state, attempt, interruption, _count_outcomes(state, attempt, deadline=False), counted=False)
         return True
-    if attempt.other_tasks:
+    if state.membership.queues or attempt.is_held:
+        queued_silos.update_round(state, attempt)
+    if attempt.other_tasks and not attempt.was_held:
         _end_overdue_tasks(state, attempt)
     if attempt.standby:
         replace_finished(state, attempt)
@@ -377,6 +395,7 @@ def _close_attempt(state: State, attempt: Attempt, verdict: Verdict) -> None:
     )
     if excused:
         state.saved.returns.observe(outcomes)  # the next attempt invites more members
+    excused = excused or queued_silos.failed_by_queues(state, attempt, deadline=verdict.deadline)
     abandon(state, attempt, verdict.reason, outcomes, counted=not excused)
 
 
@@ -429,7 +448,8 @@ def _open_evaluation_when_gathered(state: State) -> bool:
     if state.settings.max_participations:
         return _has_unspent_evaluators(state) and _open_evaluation(state)
     wait_is_over = state.evaluate_at_once or state.now >= gathering_ends_at(state)
-    all_available = membership.available_totals()[0] >= membership.quorum_member_count()
+    absent_invitees = queued_silos.find_absent_invitees(state, needs_counts=False)
+    all_available = membership.available_totals()[0] + len(absent_invitees) >= membership.quorum_member_count()
     all_available &= not membership.awaits_test_silos()
     return (wait_is_over or all_available) and _open_evaluation(state)
 
@@ -445,9 +465,11 @@ def _has_unspent_evaluators(state: State) -> bool:
 
 def _evaluation_due(state: State) -> bool:
     every = state.settings.evaluate_every
-    committed = state.saved.committed
-    is_last = committed >= state.settings.total or not budget.may_train(state)
-    return budget.may_evaluate(state) and (committed % every == 0 or is_last)
+    return budget.may_evaluate(state) and (state.saved.committed % every == 0 or _has_last_model(state))
+
+
+def _has_last_model(state: State) -> bool:
+    return state.saved.committed >= state.settings.total or not budget.may_train(state)
 
 
 def _initial_evaluation_due(state: State) -> bool:
@@ -475,14 +497,18 @@ def _awaits_eligible_silos(state: State, evaluation: EvaluationAttempt) -> bool:
 
 
 def _open_evaluation(state: State) -> bool:
+    if queued_silos.is_everybody_queued(state):
+        return False
     busy = state.get_stragglers()
     # A silo whose link has just dropped gets its task when it is back, so that the pooled metrics do not lack it.
     cohort = frozenset(state.membership.evaluators(busy)) | state.membership.just_left(state.now).difference(busy)
+    cohort |= state.membership.queues.paused
     deadline = state.now + state.settings.evaluation_timeout
     evaluation = EvaluationAttempt(state.saved.committed, state.saved.committed_attempt, deadline, set(cohort))
     evaluation.timeout = state.settings.evaluation_timeout
     evaluation.test_silos = state.membership.test_silos
     evaluation.is_initial = _initial_evaluation_due(state)
+    evaluation.awaits_test_silos = evaluation.is_initial or _has_last_model(state) or state.saved.is_closed
     if evaluation.is_initial and state.evaluation is not None:
         evaluation.attempt = state.evaluation.attempt + 1  # to the same task, a client would send its decline again
     state.evaluation = evaluation
@@ -502,6 +528,8 @@ def _step_evaluating(state: State) -> bool:
     """Close the evaluation when it is over or the job ends. A suspension interrupts it; it is repeated afterwards."""
     evaluation = state.evaluation
     assert evaluation is not None
+    if state.membership.queues or evaluation.is_held:
+        queued_silos.update_evaluation(state, evaluation)
     ends_at = evaluation.ends_at(state.membership.all_gone_at(evaluation.awaited))
     over = state.end is not None or state.now >= ends_at
     if not over and not state.settings.suspended:
@@ -537,7 +565,7 @@ def _note_late_evaluators(state: State, evaluation: EvaluationAttempt) -> None:
 
 def release(state: State) -> None:
     if state.round_opened_at is not None:
-        state.saved.pace.note_round(state.saved.active_seconds - state.round_opened_at)
+        state.saved.pace.note_round(state.working_seconds - state.round_opened_at)
         state.round_opened_at = None
     state.saved.awaiting = False
     state.evaluate_at_once = False
@@ -553,7 +581,7 @@ def next_wake(state: State) -> float | None:
     """Returns the next time at which something may change without an event; None if there is none."""
     if state.saved.outcome:
         return None
-    moments: list[float] = []
+    moments = [*state.membership.queues.list_expiries()]
     if state.end is None and not state.settings.suspended:
         moments.append(state.now + state.settings.active_deadline - state.saved.active_seconds)
     if state.phase is Phase.GATHERING and not state.settings.suspended:
@@ -563,8 +591,10 @@ def next_wake(state: State) -> float | None:
     elif state.phase is Phase.TRAINING and state.attempt is not None:
         moments += state.attempt.list_wake_times(state.membership.all_gone_at(state.attempt.training))
     elif state.phase is Phase.EVALUATING and state.evaluation is not None:
-        moments.append(state.evaluation.ends_at(state.membership.all_gone_at(state.evaluation.awaited)))
-    return min((moment for moment in moments if moment > state.now), default=None)
+        evaluation = state.evaluation
+        moments.append(evaluation.ends_at(state.membership.all_gone_at(evaluation.awaited)))
+        moments += [evaluation.deadline, *map(evaluation.deadline_of, evaluation.extra_seconds)]
+    return min((moment for moment in moments if state.now < moment < math.inf), default=None)
 
 
 def failure_causes(job: FederatedJob, attempt: Attempt, outcomes: RoundOutcomes) -> str:

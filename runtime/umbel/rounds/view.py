@@ -8,7 +8,9 @@ from typing import Any
 
 from umbel.common import job_states
 from umbel.privacy.noise import MAX_PARTICIPATIONS
-from umbel.rounds import preflight, reasons, transitions
+from umbel.rounds import preflight, queued_silos, reasons, transitions
+from umbel.rounds.attempt import Attempt
+from umbel.rounds.evaluation_attempt import EvaluationAttempt
 from umbel.rounds.state import Phase, State
 from umbel.rounds.warnings import (
     DEADLINE_TOO_NEAR,
@@ -34,7 +36,8 @@ class View:
     Attributes:
         phase: Gathering, Training, Closing, Evaluating, Releasing, Suspended, Complete or Failed.
         round: The round that is open, is being evaluated or released, or comes next.
-        seconds_left: The time until the deadline of the training or evaluation. None in other phases.
+        seconds_left: The time until the deadline of the training or evaluation. None in other phases, and while
+            only queued silos are awaited.
         seconds_to_end: The time until round ``total`` is done at the measured pace, or None if unknown. A script or
             ``stopWhen`` may end the job sooner.
     """
@@ -59,6 +62,8 @@ class View:
     rounds_with_late_evaluations: int = 0
     lost_rounds: int = 0  # whose epochs the model lacks since a restore
     gains: Sequence[dict[str, Any]] = ()  # see `umbel.core.gain_keeper`
+    queued: int = 0  # silos, whether or not they have answered
+    paused: int = 0
 
 
 def view_of(state: State, now: float) -> View:
@@ -86,6 +91,8 @@ def view_of(state: State, now: float) -> View:
         rounds_without_a_silo=state.saved.attendance.rounds_without_a_silo,
         rounds_with_late_evaluations=state.saved.attendance.late_evaluations_in_a_row,
         lost_rounds=state.saved.lost_rounds,
+        queued=len(queued_silos.list_queued(state)),
+        paused=len(state.membership.queues.paused),
     )
 
 
@@ -96,10 +103,12 @@ def _estimate_seconds_to_end(state: State, now: float) -> float | None:
         return None
     # A round's time includes its evaluation, so a committed round counts until it is released.
     rounds_left = max(0, state.settings.total - saved.committed + saved.awaiting)
+    # The time that a silo has spent in a queue says nothing about the rest of its wait, so none of it is subtracted.
+    in_queues = rounds_left * saved.pace.queue_seconds / max(1, saved.committed)
     if state.round_opened_at is None:
-        return rounds_left * pace
-    in_open_round = saved.active_seconds + max(0.0, now - state.now) - state.round_opened_at
-    return max(0.0, rounds_left * pace - min(pace, in_open_round))
+        return rounds_left * pace + in_queues
+    in_open_round = state.working_seconds + max(0.0, now - state.now) - state.round_opened_at
+    return max(0.0, rounds_left * pace - min(pace, in_open_round)) + in_queues
 
 
 def _collect_warnings(state: State) -> dict[str, str]:
@@ -169,11 +178,12 @@ def _phase(state: State) -> str:
 
 
 def _deadline(state: State) -> float | None:
-    if state.phase is Phase.TRAINING and state.attempt is not None:
-        return state.attempt.deadline
-    if state.phase is Phase.EVALUATING and state.evaluation is not None:
-        return state.evaluation.deadline
-    return None
+    step: Attempt | EvaluationAttempt | None = None
+    if state.phase in (Phase.TRAINING, Phase.EVALUATING):
+        step = state.attempt if state.phase is Phase.TRAINING else state.evaluation
+    if step is None or (step.is_held and not any(map(state.membership.is_connected, queued_silos.list_awaited(state)))):
+        return None
+    return step.last_deadline
 
 
 def _current_round(state: State) -> tuple[int, int, int]:
@@ -198,6 +208,10 @@ def _explain(state: State, now: float) -> tuple[str, str]:
         return state.saved.reason, state.saved.message
     if state.unmasking:
         return reasons.UNMASKING, ""
+    if state.phase is not Phase.GATHERING and queued_silos.is_waiting(state):
+        step = "round" if state.phase is Phase.TRAINING else "evaluation"
+        queued = describe_queued(len(queued_silos.list_queued(state)))
+        return reasons.WAITING_FOR_QUEUED_SILOS, f"{queued}; the {step} stays open until enough silos have answered"
     match state.phase:
         case Phase.TRAINING:
             return reasons.ROUND_OPEN, ""
@@ -209,6 +223,24 @@ def _explain(state: State, now: float) -> tuple[str, str]:
             return reasons.RELEASING, ""
         case Phase.GATHERING:
             return _explain_waiting(state, now)
+
+
+def describe_queued(silos: int) -> str:
+    return "1 silo is queued at its site" if silos == 1 else f"{silos} silos are queued at their sites"
+
+
+def _explain_queues(state: State) -> str:
+    """Says why no round is open although the queued silos would complete the quorum."""
+    queued = queued_silos.list_queued(state)
+    unseen = len(queued - state.membership.declared.keys() - state.membership.outside_quorum)
+    if not queued_silos.applies(state):
+        kind = "a job with secure aggregation" if state.masked else "a job whose rounds do not wait for every silo"
+        cause = f"{kind} needs {state.settings.quorum} silos connected at the same time"
+    elif unseen and not state.saved.awaiting and state.saved.committed < state.settings.total:
+        cause = f"silos can take turns once they have connected to this server, and {unseen} of them never did"
+    else:
+        cause = "the job continues when a silo's client starts"
+    return f"{describe_queued(len(queued))}; {cause}"
 
 
 def _explain_waiting(state: State, now: float) -> tuple[str, str]:
@@ -230,6 +262,8 @@ def _explain_waiting(state: State, now: float) -> tuple[str, str]:
     available = state.membership.available()
     quorum = state.settings.quorum
     connected = len(state.membership.connected().keys() - state.membership.outside_quorum)
+    if queued_silos.is_waiting(state):
+        return reasons.WAITING_FOR_QUEUED_SILOS, _explain_queues(state)
     if connected < quorum:
         gathering = now < transitions.gathering_ends_at(state)
         reason = reasons.WAITING_FOR_MEMBERS if gathering else reasons.QUORUM_NOT_CONNECTED

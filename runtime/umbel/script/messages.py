@@ -162,6 +162,7 @@ class Trained(NamedTuple):
         narrowed: The name of a weight that the script has in half precision, although the job's type is wider.
         best_round: Set only in a closing update, as are ``by_trainer`` and ``restored_round``. See
             `umbel.rounds.scripts`.
+        counts_steps: Whether Umbel sees the single steps, so that a restart can skip them.
     """
 
     metrics: Mapping[str, float]
@@ -175,6 +176,7 @@ class Trained(NamedTuple):
     best_round: int = 0
     by_trainer: bool = False
     restored_round: int = 0
+    counts_steps: bool = False
 
 
 class Validated(NamedTuple):

@@ -411,6 +411,7 @@ class ScriptRun(ABC):
             closing=closing,
             checkpoint=checkpoint,
             narrowed=self._model.weights.narrowed,
+            counts_steps=current.done > 0,
         )
         if current.watched:
             trained = self._convert_to_optimizer_steps(trained)

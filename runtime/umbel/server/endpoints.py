@@ -104,7 +104,7 @@ async def serve_admin(
     async def guard(request: web.Request, handler: Handler) -> web.StreamResponse:
         connection = connection_of(request.transport)
         caller = connection.identity if connection else None
-        reading = request.method == "GET" and request.path == "/status" and "stay" not in request.query
+        reading = request.method == "GET" and request.path == "/status" and not request.query.keys() & {"stay", "wakes"}
         if caller is None or not (caller == operator or (caller == observer and reading)):
             raise web.HTTPForbidden(text="forbidden\n")
         return await handler(request)
@@ -124,11 +124,16 @@ def _routes(control: OperatorControl) -> list[web.RouteDef]:
     async def status(request: web.Request) -> web.Response:
         if "stay" in request.query:
             control.ask_to_stay()
+        if "wakes" in request.query:
+            control.announce_waking()
         return web.json_response(control.status())
 
-    async def members(request: web.Request) -> web.Response:
-        control.set_members(members_of(await _json(request)))
-        return web.Response(status=204)
+    def with_silos(call: Callable[[frozenset[str]], None]) -> Handler:
+        async def handle(request: web.Request) -> web.Response:
+            call(members_of(await _json(request)))
+            return web.Response(status=204)
+
+        return handle
 
     async def keys(request: web.Request) -> web.Response:
         pins = await _json(request)
@@ -139,14 +144,6 @@ def _routes(control: OperatorControl) -> list[web.RouteDef]:
 
     async def settings(request: web.Request) -> web.Response:
         control.set_settings(settings_of(await _json(request)))
-        return web.Response(status=204)
-
-    async def queued(request: web.Request) -> web.Response:
-        control.set_queued(members_of(await _json(request)))
-        return web.Response(status=204)
-
-    async def starting(request: web.Request) -> web.Response:
-        control.set_starting(members_of(await _json(request)))
         return web.Response(status=204)
 
     async def spec(request: web.Request) -> web.Response:
@@ -169,11 +166,13 @@ def _routes(control: OperatorControl) -> list[web.RouteDef]:
 
     return [
         web.get("/status", status),
-        web.put("/members", members),
+        web.put("/members", with_silos(control.set_members)),
         web.put("/keys", keys),
         web.put("/settings", settings),
-        web.put("/queued", queued),
-        web.put("/starting", starting),
+        web.put("/queued", with_silos(control.set_queued)),
+        web.put("/requeuing", with_silos(control.set_requeuing)),
+        web.put("/crashed", with_silos(control.note_crashed)),
+        web.put("/starting", with_silos(control.set_starting)),
         web.put("/spec", spec),
         web.post("/suspend", plain(control.suspend)),
         web.post("/resume", plain(control.resume)),

@@ -86,6 +86,7 @@ class EngineDriver:
         self._prepared: Future[None] | None = None  # is done once the strategy is prepared for the open round
         self._counted: Callable[[], None] = lambda: None  # belongs to the update that is being handled
         uploads.seconds_left = lambda: self.view().seconds_left or 0.0
+        sessions.silos.list_paused_without_work = self.engine.list_paused_without_work
         model.earlier_in_use = self.engine.earlier_models
         self.exchange = aggregation_of(job).rounds(uid, self.coordinator, self, self._send_step, self._subject)
 
@@ -294,6 +295,7 @@ class EngineDriver:
             self._log("traceback", frame=frame)
         self._log("finished", outcome=end.outcome, reason=end.reason, message=end.message)
         self._sessions.handover.patience = self.engine.patience
+        self._sessions.handover.expect_paused(self.engine.paused, self.engine.timeout)
         self._sessions.finish(self.farewell, has_model=end.outcome == job_states.COMPLETE)
         self.finished.set()
 

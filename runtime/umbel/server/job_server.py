@@ -113,7 +113,7 @@ class JobServer:
         self._settings = job.spec.settings()  # the operator adds those of silos that join later
         self._records = self._model_records(model)
         self._driver = self._engine_driver(model, best, epoch)
-        self._control = OperatorControl(self._driver, self._publication, self._settings, log)
+        self._control = OperatorControl(self._driver, self._publication, self._settings, log, self._sessions.waker)
         self._ended_before = self._driver.engine.view(time.monotonic()).phase in job_states.ENDED
         silos.restore_final(options.state, ended=self._ended_before)
         self._service = partial(
@@ -284,6 +284,7 @@ class JobServer:
         engine = self._driver.engine
         at_least = self._members if self._ended_before else 0
         limit = time.monotonic() + handover.longest_seconds(engine.timeout, engine.patience)
+        limit += engine.timeout if engine.paused else 0.0
         if self._options.operator or self._options.observer:
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self._publication.ended_was_read.wait(), handover.ASK_SECONDS)

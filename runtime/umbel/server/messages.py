@@ -36,6 +36,7 @@ PROTOCOL_VERSIONS = (1,)  # a new version is added, and the one before it stays
 REFUSALS = {  # reason -> (message, permanent)
     "NOT_A_MEMBER": ("this silo is not a member of the job", True),
     "REPLACED": ("a newer session of this silo has taken over", True),
+    "PAUSED": ("this silo has paused", False),
     "NO_COMMON_VERSION": ("no protocol version in common: this server speaks {versions}; update the older one", True),
     "HALF_PRECISION": ("the model has float16 or bfloat16 weights, which this client does not know; update it", True),
     "INT4": ("the job's spec.compression has Int4, which this client does not know; update it, or use Int8", True),

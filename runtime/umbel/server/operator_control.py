@@ -15,6 +15,7 @@ from umbel.manifest.changes import EDIT_BOUNDS
 from umbel.manifest.fields.config import Settings
 from umbel.rounds import events as ev
 from umbel.rounds.view import View
+from umbel.server.members.waker import Waker
 from umbel.server.telemetry.logs import Log
 from umbel.server.telemetry.publication import Publication
 
@@ -50,7 +51,15 @@ class OperatorControl:
     """The handler of the operator's requests on the admin port. The operator sends all values at each start and
     after each change, so only those that differ are logged as edits."""
 
-    def __init__(self, driver: ControlledDriver, publication: Publication, settings: Settings, log: Log) -> None:
+    def __init__(
+        self,
+        driver: ControlledDriver,
+        publication: Publication,
+        settings: Settings,
+        log: Log,
+        waker: Waker | None = None,
+    ) -> None:
+        self._waker = waker or Waker()
         self._driver = driver
         self._publication = publication
         self._settings = settings
@@ -71,6 +80,9 @@ class OperatorControl:
 
     def ask_to_stay(self) -> None:
         self._stay_until = time.monotonic() + STAY_SECONDS
+
+    def announce_waking(self) -> None:
+        self._waker.note_announcement()
 
     async def stay(self) -> None:
         """Reports that the silos need the server no more, and waits for as long as the operator asks it to stay.
@@ -110,6 +122,12 @@ class OperatorControl:
             self._log("edited", what="queued")
         self._queued = silos
         self._driver.feed(ev.QueuedChanged(silos))
+
+    def set_requeuing(self, silos: frozenset[str]) -> None:
+        self._driver.feed(ev.RequeuingChanged(silos))
+
+    def note_crashed(self, silos: frozenset[str]) -> None:
+        self._driver.feed(ev.ClientsCrashed(silos))
 
     def set_starting(self, silos: frozenset[str]) -> None:
         """Sets the silos that are still starting.

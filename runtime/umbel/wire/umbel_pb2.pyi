@@ -34,6 +34,7 @@ class RefusalReason(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     SHUTTING_DOWN: _ClassVar[RefusalReason]
     NOT_READY: _ClassVar[RefusalReason]
     COME_BACK: _ClassVar[RefusalReason]
+    PAUSED: _ClassVar[RefusalReason]
 
 class AckCode(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -78,6 +79,7 @@ PROTOCOL_ERROR: RefusalReason
 SHUTTING_DOWN: RefusalReason
 NOT_READY: RefusalReason
 COME_BACK: RefusalReason
+PAUSED: RefusalReason
 ACK_UNSPECIFIED: AckCode
 ACCEPTED: AckCode
 ROUND_CLOSED: AckCode
@@ -99,12 +101,14 @@ STRATEGY_REFUSED: RejectReason
 OTHER_COLUMNS: RejectReason
 
 class ClientMessage(_message.Message):
-    __slots__ = ("hello", "declare", "heartbeat", "decline", "stored", "sum", "answer")
+    __slots__ = ("hello", "declare", "heartbeat", "decline", "stored", "leaving", "pause", "sum", "answer")
     HELLO_FIELD_NUMBER: _ClassVar[int]
     DECLARE_FIELD_NUMBER: _ClassVar[int]
     HEARTBEAT_FIELD_NUMBER: _ClassVar[int]
     DECLINE_FIELD_NUMBER: _ClassVar[int]
     STORED_FIELD_NUMBER: _ClassVar[int]
+    LEAVING_FIELD_NUMBER: _ClassVar[int]
+    PAUSE_FIELD_NUMBER: _ClassVar[int]
     SUM_FIELD_NUMBER: _ClassVar[int]
     ANSWER_FIELD_NUMBER: _ClassVar[int]
     hello: Hello
@@ -112,12 +116,14 @@ class ClientMessage(_message.Message):
     heartbeat: Heartbeat
     decline: Decline
     stored: Stored
+    leaving: Leaving
+    pause: Pause
     sum: SumStep
     answer: Answer
-    def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., declare: _Optional[_Union[Declare, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ..., decline: _Optional[_Union[Decline, _Mapping]] = ..., stored: _Optional[_Union[Stored, _Mapping]] = ..., sum: _Optional[_Union[SumStep, _Mapping]] = ..., answer: _Optional[_Union[Answer, _Mapping]] = ...) -> None: ...
+    def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., declare: _Optional[_Union[Declare, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ..., decline: _Optional[_Union[Decline, _Mapping]] = ..., stored: _Optional[_Union[Stored, _Mapping]] = ..., leaving: _Optional[_Union[Leaving, _Mapping]] = ..., pause: _Optional[_Union[Pause, _Mapping]] = ..., sum: _Optional[_Union[SumStep, _Mapping]] = ..., answer: _Optional[_Union[Answer, _Mapping]] = ...) -> None: ...
 
 class ServerMessage(_message.Message):
-    __slots__ = ("welcome", "task", "wrap_up", "cancel", "finished", "refused", "extension", "sum", "question")
+    __slots__ = ("welcome", "task", "wrap_up", "cancel", "finished", "refused", "extension", "leaving", "sum", "question")
     WELCOME_FIELD_NUMBER: _ClassVar[int]
     TASK_FIELD_NUMBER: _ClassVar[int]
     WRAP_UP_FIELD_NUMBER: _ClassVar[int]
@@ -125,6 +131,7 @@ class ServerMessage(_message.Message):
     FINISHED_FIELD_NUMBER: _ClassVar[int]
     REFUSED_FIELD_NUMBER: _ClassVar[int]
     EXTENSION_FIELD_NUMBER: _ClassVar[int]
+    LEAVING_FIELD_NUMBER: _ClassVar[int]
     SUM_FIELD_NUMBER: _ClassVar[int]
     QUESTION_FIELD_NUMBER: _ClassVar[int]
     welcome: Welcome
@@ -134,9 +141,10 @@ class ServerMessage(_message.Message):
     finished: Finished
     refused: Refused
     extension: Extension
+    leaving: Leaving
     sum: SumStep
     question: Question
-    def __init__(self, welcome: _Optional[_Union[Welcome, _Mapping]] = ..., task: _Optional[_Union[Task, _Mapping]] = ..., wrap_up: _Optional[_Union[WrapUp, _Mapping]] = ..., cancel: _Optional[_Union[Cancel, _Mapping]] = ..., finished: _Optional[_Union[Finished, _Mapping]] = ..., refused: _Optional[_Union[Refused, _Mapping]] = ..., extension: _Optional[_Union[Extension, _Mapping]] = ..., sum: _Optional[_Union[SumStep, _Mapping]] = ..., question: _Optional[_Union[Question, _Mapping]] = ...) -> None: ...
+    def __init__(self, welcome: _Optional[_Union[Welcome, _Mapping]] = ..., task: _Optional[_Union[Task, _Mapping]] = ..., wrap_up: _Optional[_Union[WrapUp, _Mapping]] = ..., cancel: _Optional[_Union[Cancel, _Mapping]] = ..., finished: _Optional[_Union[Finished, _Mapping]] = ..., refused: _Optional[_Union[Refused, _Mapping]] = ..., extension: _Optional[_Union[Extension, _Mapping]] = ..., leaving: _Optional[_Union[Leaving, _Mapping]] = ..., sum: _Optional[_Union[SumStep, _Mapping]] = ..., question: _Optional[_Union[Question, _Mapping]] = ...) -> None: ...
 
 class Hello(_message.Message):
     __slots__ = ("protocol_versions", "features", "software", "failure")
@@ -329,6 +337,16 @@ class Decline(_message.Message):
     def __init__(self, round: _Optional[int] = ..., attempt: _Optional[int] = ..., phase: _Optional[_Union[Phase, str]] = ..., reason: _Optional[_Union[DeclineReason, str]] = ..., after_loop: bool = ..., late_report: bool = ..., failure: _Optional[_Union[Failure, _Mapping]] = ...) -> None: ...
 
 class Stored(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class Leaving(_message.Message):
+    __slots__ = ("requeues",)
+    REQUEUES_FIELD_NUMBER: _ClassVar[int]
+    requeues: bool
+    def __init__(self, requeues: bool = ...) -> None: ...
+
+class Pause(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 

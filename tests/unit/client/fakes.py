@@ -51,6 +51,7 @@ class FakeServer:
         self.down.pack(model, self.model)
         self.local, self.config = local, config
         self.epoch = 1
+        self.features: list[str] = []
         self.algorithm: pb.Algorithm | None = None
         self.sessions: asyncio.Queue[FakeSession] = asyncio.Queue()
         self.updates: asyncio.Queue[tuple[pb.UpdateHeader, dict[str, np.ndarray]]] = asyncio.Queue()
@@ -75,6 +76,7 @@ class FakeServer:
         return pb.ServerMessage(
             welcome=pb.Welcome(
                 protocol_version=1,
+                features=self.features,
                 job="default/job",
                 job_uid="uid",
                 epoch=self.epoch,

@@ -16,6 +16,7 @@ import pytest
 from umbel import Update
 from umbel.cli.stopping import until_stopped
 from umbel.common import exit_codes
+from umbel.wire import umbel_pb2 as pb
 
 from .fakes import Adding, FakeServer, member
 
@@ -67,6 +68,23 @@ async def test_finished_steps_are_sent(server, tmp_path):
         header, update = server.updates.get_nowait()
     assert (header.steps_done, header.steps_planned) == (1, 4)
     np.testing.assert_array_equal(update["w"], [1, 1, 1])
+
+
+async def test_the_server_hears_that_the_client_leaves(server, tmp_path):
+    server.features = ["leaving"]
+    async with training(Waiting(), server, tmp_path) as (leaving, session):
+        waiting = asyncio.ensure_future(leaving.leave(LONG, requeues=True))
+        assert (await session.heard()).leaving.requeues
+        await server.updates.get()
+        assert not waiting.done(), "closing the session now could lose the message"
+        session.say(pb.ServerMessage(leaving=pb.Leaving()))
+        await waiting
+
+
+async def test_an_older_server_gets_no_message_that_it_does_not_know(server, tmp_path):
+    async with training(Waiting(), server, tmp_path) as (leaving, session):
+        await leaving.leave(LONG, requeues=True)
+        assert session.silent
 
 
 async def test_no_new_task_is_begun(server, tmp_path):

@@ -1,4 +1,4 @@
-"""Members in a queue: no round waits for them, and they do not count as failures."""
+"""Members in a queue that the quorum does not need: no round waits for them, and they do not count as failures."""
 
 from __future__ import annotations
 
@@ -35,9 +35,11 @@ def test_without_a_quorum_the_message_counts_the_queued_members() -> None:
     play.join("s0", "s1")
     queued(play, "s2", "s3", "stranger")
     assert of(play.wait(3600), do.OpenRound) == []
-    assert play.reason == reasons.QUORUM_NOT_CONNECTED
-    message = "2 silos are connected; a round needs 3; 2 wait in the queues of their sites"
-    assert play.engine.view(play.now).message == message
+    assert play.reason == reasons.WAITING_FOR_QUEUED_SILOS
+    assert play.engine.view(play.now).message == (
+        "2 silos are queued at their sites; silos can take turns once they have connected to this server, and 2 of "
+        "them never did"
+    )
     assert of(play.join("s2"), do.OpenRound), "and with the third, nobody waits for the fourth"
 
 

@@ -48,6 +48,18 @@ class Recorder:
     def set_queued(self, silos: frozenset[str]) -> None:
         self.calls.append(("queued", silos))
 
+    def set_requeuing(self, silos: frozenset[str]) -> None:
+        self.calls.append(("requeuing", silos))
+
+    def note_crashed(self, silos: frozenset[str]) -> None:
+        self.calls.append(("crashed", silos))
+
+    def set_starting(self, silos: frozenset[str]) -> None:
+        self.calls.append(("starting", silos))
+
+    def announce_waking(self) -> None:
+        self.calls.append("wakes")
+
     def apply_edits(self, values: Mapping[str, int]) -> None:
         self.calls.append(("terms", values))
 
@@ -151,6 +163,7 @@ REQUESTS = [
     ("GET", "/status", {}, 200, 200),
     ("HEAD", "/status", {}, 200, 403),
     ("GET", "/status?stay=true", {}, 200, 403),
+    ("GET", "/status?wakes=true", {}, 200, 403),
     ("PUT", "/members", MEMBERS, 204, 403),
     ("PUT", "/settings", {"json": {"a": {"rate": 1}}}, 204, 403),
     ("PUT", "/queued", MEMBERS, 204, 403),
@@ -254,6 +267,9 @@ async def test_orders_reach_the_control(admin: Admin) -> None:
     await admin.ask(caller, "PUT", "/members", json=["b", "a", "b"])
     await admin.ask(caller, "PUT", "/settings", json={"b": {"rate": [1]}})
     await admin.ask(caller, "PUT", "/queued", json=["b"])
+    await admin.ask(caller, "PUT", "/requeuing", json=["a"])
+    await admin.ask(caller, "PUT", "/crashed", json=["c"])
+    await admin.ask(caller, "GET", "/status?wakes=true")
     await admin.ask(caller, "PUT", "/spec", json={"total": 0, "activeDeadlineSeconds": 1})
     for path in ("/suspend", "/resume", "/cancel"):
         await admin.ask(caller, "POST", path)
@@ -264,6 +280,9 @@ async def test_orders_reach_the_control(admin: Admin) -> None:
         ("members", frozenset({"a", "b"})),
         ("settings", {"b": {"rate": [1]}}),
         ("queued", frozenset({"b"})),
+        ("requeuing", frozenset({"a"})),
+        ("crashed", frozenset({"c"})),
+        "wakes",
         ("terms", {"total": 0, "activeDeadlineSeconds": 1}),
         "suspend",
         "resume",

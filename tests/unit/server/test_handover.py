@@ -55,3 +55,24 @@ def test_a_silo_that_was_removed_is_not_awaited() -> None:
 def test_without_a_model_only_those_who_are_connected_are_awaited() -> None:
     assert waits_until({99: "leaves"}, has_model=False) == 100
     assert waits_until({103: "leaves"}, has_model=False) == 103
+
+
+@pytest.mark.parametrize(
+    ("course", "has_model", "until"),
+    [({}, True, 600), ({400: "asks", 700: "stores"}, True, 700), ({200: "stores"}, True, 200), ({}, False, 100)],
+    ids=["stays away", "asks in time", "stores early", "the job has failed"],
+)
+def test_a_paused_silo_has_one_timeout_to_ask(course: dict[int, str], has_model: bool, until: int) -> None:
+    now = 100
+    handover = Handover(lambda: now)
+    handover.expect_paused(["a"], 500)
+    handover.ended(has_model=has_model)
+    for now in range(100, 1000):
+        if course.get(now) == "asks":
+            handover.connected("a")
+            handover.asked("a")
+        elif course.get(now) == "stores":
+            handover.stored("a")
+        if not handover.is_waiting(lambda _: True):
+            break
+    assert now == until

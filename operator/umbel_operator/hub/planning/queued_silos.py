@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
+from umbel.common.silo_causes import OF_THE_CLIENT, WAITS
 from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import Observed
 from umbel_operator.hub.planning.participants import SiloStatus
@@ -25,6 +26,12 @@ def requeuing_silos(silos: Iterable[SiloStatus], observed: Observed) -> frozense
 def queued_or_requeuing(silos: Collection[SiloStatus], observed: Observed) -> frozenset[str]:
     """Returns the members that are queued or requeuing."""
     return queued_silos(silos) | requeuing_silos(silos, observed)
+
+
+def crashed_silos(silos: Iterable[SiloStatus]) -> frozenset[str]:
+    """Returns the members whose clients have exited with an error. Their next start may go through a queue too."""
+    absent = (silo for silo in silos if silo.member and not silo.ready and silo.reason not in WAITS)
+    return frozenset(silo.participant.name for silo in absent if silo.failure or silo.reason in OF_THE_CLIENT)
 
 
 def _is_requeuing(silo: SiloStatus, observed: Observed) -> bool:

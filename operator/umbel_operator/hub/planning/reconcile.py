@@ -67,7 +67,7 @@ from umbel_operator.hub.planning.plan import (
     RecordEvent,
     SetStatus,
 )
-from umbel_operator.hub.planning.queued_silos import queued_silos, requeuing_silos
+from umbel_operator.hub.planning.queued_silos import crashed_silos, queued_silos, requeuing_silos
 from umbel_operator.hub.planning.server_pod import NODE_LOST_SECONDS, PodState
 from umbel_operator.hub.planning.timeouts import timeouts_to_send
 from umbel_operator.hub.planning.versions import operator_too_old
@@ -379,6 +379,7 @@ def _plan_server_instructions(view: JobView) -> Iterator[InstructServer]:
         output=spec.model.output.uri,
         queued=queued_silos(view.silos),
         requeuing=requeuing_silos(view.silos, view.observed),
+        crashed=crashed_silos(view.silos),
         settings=spec.settings().own,
         keys=pinned_keys(view),
         starting=starting_silos(view.job, view.silos),

@@ -49,6 +49,10 @@ class ComeBack(UmbelError):
         self.seconds = seconds
 
 
+class Paused(UmbelError):
+    """The server has agreed to a pause, so the client exits until its agent starts it again."""
+
+
 @dataclass(frozen=True, slots=True)
 class Timing:
     """The intervals and timeouts of a client's sessions, in seconds.
@@ -142,7 +146,7 @@ class Member(ABC):
         """Takes part until the job has ended. Returns the job's outcome, Complete or Failed.
 
         Raises RefusedError, CodeFault if the user's code cannot take part, and TransportError or LayoutError if
-        reconnecting cannot help.
+        reconnecting cannot help. Raises Paused if the client has asked for a pause.
         """
         broken: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self._broken = broken
@@ -266,6 +270,8 @@ def _raise_refusal(refused: pb.Refused) -> None:
     text = f"the server refused this client: {name}: {refused.message}"
     if refused.permanent:
         raise RefusedError(text)
+    if refused.reason == pb.PAUSED:
+        raise Paused(refused.message)
     if refused.reason == pb.COME_BACK:
         raise ComeBack(refused.seconds)
     raise TransportError(text, retry=True)

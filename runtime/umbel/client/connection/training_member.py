@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from umbel.client.connection import preflight
 from umbel.client.connection.code_check import CodeCheck
 from umbel.client.connection.member import Member, NotApproved, RefusedError, Timing
+from umbel.client.connection.pause_timer import PauseTimer
 from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.eligibility.rest import Rest
 from umbel.client.privacy.protection import Protection
@@ -22,7 +23,15 @@ from umbel.client.storage.model_record import store_record
 from umbel.client.work.task_runner import TaskRunner
 from umbel.client.work.user_code import UserCode
 from umbel.common.patience import patience_seconds
-from umbel.common.protocol_features import BUFFER_VALUES, COLUMNS, COMPARES_CODE, FIXED_WEIGHTS, SITE_WEIGHTS
+from umbel.common.protocol_features import (
+    BUFFER_VALUES,
+    COLUMNS,
+    COMPARES_CODE,
+    FIXED_WEIGHTS,
+    LEAVING,
+    PAUSING,
+    SITE_WEIGHTS,
+)
 from umbel.privacy.participation_count import CountUnusable
 from umbel.tensors import allocator
 from umbel.tensors.layout import LayoutError
@@ -38,6 +47,7 @@ class TrainingMember(Member):
     """A silo's part in a training job.
 
     A ``guard`` declines tasks while the silo is not eligible. ``weight`` is the one that its site has chosen, or 0.
+    With ``pause_after``, the client pauses after that many idle seconds.
     """
 
     features = TRAINING_FEATURES
@@ -52,6 +62,7 @@ class TrainingMember(Member):
         protection: Protection | None = None,
         weight: int = 0,
         code_check: CodeCheck | None = None,
+        pause_after: float | None = None,
     ) -> None:
         super().__init__(connect, timing, rest, protection)
         self._code_check = code_check
@@ -72,10 +83,21 @@ class TrainingMember(Member):
             broken=self._break_off,
             protection=self._protection,
         )
+        self._leaving_confirmed = asyncio.Event()
+        self._pause_timer = PauseTimer(pause_after, self._tasks, code.folders[0]) if pause_after else None
+        if pause_after:
+            self._optional_features.append(PAUSING)
 
     async def _begin(self) -> None:
         allocator.keep_freed()  # for the frames of transfers
         await self._code.begin()
+
+    def _session_ended(self) -> None:
+        self._stop_pause_timer()
+
+    def _stop_pause_timer(self) -> None:
+        if self._pause_timer is not None:
+            self._pause_timer.stop()
 
     def _stop_work(self) -> None:
         self._tasks.close()
@@ -86,17 +108,36 @@ class TrainingMember(Member):
         self._protection.close()
         await self._code.close()
 
-    async def leave(self, seconds: float) -> None:
+    async def leave(self, seconds: float, *, requeues: bool = False) -> None:
         """Sends the result of the current task before the process ends. Returns when that is done, the connection is
-        lost, or ``seconds`` have passed."""
+        lost, or ``seconds`` have passed.
+
+        Args:
+            requeues: Whether the client's next process has to wait in a queue.
+        """
         log.info("told to end; the current work is sent first")
-        leaving = asyncio.ensure_future(self._tasks.leave())
+        self._stop_pause_timer()
+        self._pause_timer = None
+        leaving = asyncio.ensure_future(self._announce_and_leave(requeues=requeues))
         down = asyncio.ensure_future(self._link.until_lost())
         try:
             await asyncio.wait({leaving, down}, timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
         finally:
             leaving.cancel()
             down.cancel()
+
+    async def _announce_and_leave(self, *, requeues: bool) -> None:
+        """The server hears of it first, because this client's update may close the round and open the next."""
+        link = await self._link.get() if self._link.is_up else None
+        finishing = asyncio.ensure_future(self._tasks.leave())
+        try:
+            if link is not None and LEAVING in link.features:
+                with contextlib.suppress(TransportError, TimeoutError):
+                    await link.send(pb.ClientMessage(leaving=pb.Leaving(requeues=requeues)))
+                    await asyncio.wait_for(self._leaving_confirmed.wait(), self._timing.farewell)
+            await finishing
+        finally:
+            finishing.cancel()
 
     async def _handle(self, link: Link, message: pb.ServerMessage) -> None:
         match message.WhichOneof("kind"):
@@ -105,6 +146,10 @@ class TrainingMember(Member):
                 self._progress.note_task(message.task)
                 self._data.note_task(self._code.job_uid, message.task.round, self._code.examples)
                 self._tasks.begin(message.task)
+                if self._pause_timer is not None:
+                    self._pause_timer.restart(link)
+            case "leaving":
+                self._leaving_confirmed.set()
             case "wrap_up":
                 self._tasks.wrap_up(message.wrap_up)
             case "extension":
@@ -150,6 +195,8 @@ class TrainingMember(Member):
             self._debiting = asyncio.create_task(self._declare_when_debited())
         await link.send(message)
         log.info("%s: connected, %d examples declared", welcome.job, self._code.examples)
+        if self._pause_timer is not None:
+            self._pause_timer.restart(link)
 
     async def _declare_when_debited(self) -> None:
         log.info("preflight: passed; the ledger is debited when the other silos have passed too")
@@ -219,6 +266,7 @@ class TrainingMember(Member):
 
     async def _finish(self, link: Link, finished: pb.Finished, messages: AsyncIterator[pb.ServerMessage]) -> None:
         """Stores the final model."""
+        self._stop_pause_timer()
         self._note_pooled(finished.committed)
         self._progress.note_end(finished)
         self._tasks.drop()

@@ -20,6 +20,7 @@ from umbel.common.protocol_features import (
     HALF_PRECISION,
     INITIAL_VALIDATION,
     KEEPS_FILES,
+    LEAVING,
     MODEL_DIFFERENCES,
 )
 from umbel.core.task_batch import JoinedJob
@@ -41,6 +42,7 @@ TRAINING_FEATURES = (
     INITIAL_VALIDATION,
     KEEPS_FILES,
     EVALUATION_JOB,
+    LEAVING,
 )  # for Hello
 UNBOUNDED = (-math.inf, math.inf)
 

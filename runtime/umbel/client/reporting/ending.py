@@ -19,6 +19,7 @@ from safetensors import SafetensorError, safe_open
 from umbel.client.reporting import sent_rounds
 from umbel.client.reporting.notices import failing
 from umbel.common.files import replace
+from umbel.common.pausing import PAUSED_KEY
 
 log = logging.getLogger("umbel.client")
 
@@ -62,6 +63,14 @@ def say_ended(outcome: str, state: Path, job: str, reports: Iterable[Path]) -> N
             log.warning("%s cannot be written: %s", path, error.strerror)
 
 
+def say_paused(reports: Iterable[Path]) -> None:
+    """Tells a pod's agent of a pause, and keeps a restarted container from connecting. Elsewhere the exit code does."""
+    log.info("idle for policy.pauseAfterSeconds; pausing until the job has work for this silo")
+    for path in {MARK, MESSAGE}.intersection(reports):
+        with contextlib.suppress(OSError):
+            _write(path, json.dumps({PAUSED_KEY: True}))
+
+
 def say_too_small(advised: Mapping[str, str]) -> None:
     """Tells a pod's agent how much memory or volume the job needs. The client's log has the same numbers."""
     with contextlib.suppress(OSError):
@@ -69,7 +78,7 @@ def say_too_small(advised: Mapping[str, str]) -> None:
 
 
 async def wait_to_be_stopped() -> None:
-    log.info("this silo's part has ended; waiting to be stopped")
+    log.info("this silo's part has ended or is paused; waiting to be stopped")
     await asyncio.Event().wait()
 
 

@@ -235,6 +235,9 @@ class ScriptClient(Client):
         if trained.narrowed:
             counter.report.add(Remark(NARROWED, f"{trained.narrowed!r} {NARROWED}"))
         self.checkpoint = trained.checkpoint.folder
+        if self.started_by is StartedBy.SILO and ctx.state_dir and ctx.rank == 0 and not trained.closing:
+            has_trainer = self._started is not None and self._started.has_trainer
+            checkpoints.note_repeats_epoch(ctx.state_dir, repeats=not (trained.counts_steps or has_trainer))
         self.lost_rounds = checkpoints.count_lost_rounds(ctx.state, ctx.round - 1)
         ctx.state[checkpoints.PACKED] = checkpoints.NOT_PACKED
         ctx.state[checkpoints.REFERENCE] = checkpoints.reference_to(trained.checkpoint, ctx.round, self.lost_rounds)

@@ -12,9 +12,11 @@ bytes in real silos too, without a reference.
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import io
 import json
+import os
 import shutil
 import tarfile
 from collections.abc import Collection, Mapping
@@ -26,16 +28,33 @@ import xxhash
 
 from umbel.client.storage.tensor_files import DamagedState
 from umbel.common import files
+from umbel.common.pausing import PAUSE_VARIABLE
 from umbel.script.checkpoint import DIGEST, KEPT
 from umbel.script.messages import Checkpoint
 
 FOLDER = "script-checkpoints"  # in the state directory
 DIGESTS = "digests.json"
 SUCCESSOR = "successor.json"
+REPEATS_EPOCH = "script-repeats-epoch"  # an empty file in the state directory
 # The names in ctx.state.
 REFERENCE = "umbel/script-checkpoint"
 PACKED = "umbel/script"
 NOT_PACKED = np.zeros(1, np.uint8)  # its value in a real silo: 0.4.0 fails on it, and would otherwise begin anew
+
+
+def note_repeats_epoch(state: Path, *, repeats: bool) -> None:
+    """Records whether a restart would repeat the script's epoch. Only a client that may pause needs to know."""
+    if PAUSE_VARIABLE not in os.environ:
+        return
+    with contextlib.suppress(OSError):
+        if repeats:
+            (state / REPEATS_EPOCH).touch()
+        else:
+            (state / REPEATS_EPOCH).unlink(missing_ok=True)
+
+
+def repeats_epoch(state: Path) -> bool:
+    return (state / REPEATS_EPOCH).exists()
 
 
 def has_checkpoint(state: Mapping[str, Any]) -> bool:

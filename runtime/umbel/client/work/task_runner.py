@@ -124,6 +124,24 @@ class TaskRunner:
         running = self._running
         return running if running and not running.closed and running.is_for(phase, round_, attempt) else None
 
+    # ---- between tasks
+
+    async def until_idle(self) -> None:
+        """Returns when the current task is answered or closed, and the user's code has returned."""
+        while busy := [
+            task for task in (self._answering, self._repeating, self._recounting) if task and not task.done()
+        ]:
+            await asyncio.wait(busy)
+        await self._code.idle()
+
+    @property
+    def keeps_work(self) -> bool:
+        """Whether a task is open, or there is work in memory for another attempt at it."""
+        running = self._running
+        if running is None:
+            return False
+        return running.work.call is not None if running.closed else not (self._answering and self._answering.done())
+
     # ---- ending a task
 
     async def leave(self) -> None:

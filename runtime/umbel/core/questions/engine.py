@@ -17,7 +17,8 @@ from umbel.manifest.fields.rounds import GATHER_SECONDS
 from umbel.manifest.resolve import gather_seconds
 from umbel.rounds import events as ev
 from umbel.rounds import reasons
-from umbel.rounds.view import View
+from umbel.rounds.members.queues import Queues
+from umbel.rounds.view import View, describe_queued
 from umbel.sdk.questions import Refusal
 
 MAX_MESSAGE = 1000  # characters
@@ -42,6 +43,7 @@ class OpenQuestion:
     """The question that the program is waiting for.
 
     ``deadline`` is None until the attempt opens. ``sent_to`` holds the silos whose current session has received it.
+    ``requeued`` holds the silos that have come back from a queue during the attempt.
     """
 
     number: int
@@ -50,6 +52,7 @@ class OpenQuestion:
     failures: int = 0
     deadline: float | None = None
     sent_to: set[str] = field(default_factory=set)
+    requeued: set[str] = field(default_factory=set)
 
 
 class QuestionEngine:
@@ -71,6 +74,7 @@ class QuestionEngine:
         self.progress = ""
         self._members = self.silos if listed else None
         self._connected: set[str] = set()
+        self._queues = Queues()
         self._rounds = spec.rounds
         self._gather: float = gather_seconds(spec)
         self._active_deadline: float = spec.active_deadline_seconds
@@ -105,6 +109,8 @@ class QuestionEngine:
                 gather = event.values.get("gatherSeconds", self._gather)
                 self._gather = GATHER_SECONDS if gather == ev.UNSET else gather
                 self._set_timeout(event.values.get("timeoutSeconds", self.timeout))
+            case ev.QueuedChanged() | ev.RequeuingChanged() | ev.ClientsCrashed():
+                self._queues.take_report(event, self._connected, loaded_at=now + self.timeout)
             case ev.Suspended():
                 self._suspended = True
                 self._abandon()
@@ -126,6 +132,9 @@ class QuestionEngine:
         self._connected.add(silo)
         if self.question is not None:
             self.question.sent_to.discard(silo)
+            if self.question.deadline is not None and self._queues.is_queued(silo, self._now):
+                self.question.requeued.add(silo)
+        self._queues.note_join(silo)
 
     def left(self, silo: str) -> None:
         self._connected.discard(silo)
@@ -170,9 +179,13 @@ class QuestionEngine:
         self.computes(now)
 
     def fail_attempt(self, why: str) -> None:
-        """Abandons the open attempt, and ends the job after too many."""
+        """Abandons the open attempt, and ends the job after too many. Silos that went into a queue are no fault."""
         assert self.question is not None
-        self.question.failures += 1
+        requeued = self._list_queued() | self.question.requeued
+        missing = self.question.answers.missing
+        # A masked sum fails as a whole if one silo leaves it.
+        excused = bool(requeued) and (self.masked or missing <= requeued)
+        self.question.failures += not excused
         times = self.question.failures
         if times >= self._rounds.max_consecutive_abandoned:
             self.end(
@@ -202,6 +215,9 @@ class QuestionEngine:
         due = (self._connected & question.answers.missing) - question.sent_to
         question.sent_to |= due
         return sorted(due)
+
+    def _list_queued(self) -> set[str]:
+        return self._queues.list_queued(self._connected, self._now) & self.silos
 
     def _pass_time(self, now: float) -> None:
         if not self._suspended and not self.saved.outcome:
@@ -248,6 +264,7 @@ class QuestionEngine:
             reason=reason,
             message=message,
             timeout=self.timeout,
+            queued=len(self._list_queued()),
         )
 
     def _describe(self, now: float) -> tuple[str, str, str]:
@@ -259,6 +276,10 @@ class QuestionEngine:
             return job_states.GATHERING, reasons.WAITING_FOR_MEMBER_LIST, "the list of members is not known yet"
         if self._connected == self.silos or (self.question is not None and self.question.deadline is not None):
             return job_states.TRAINING, reasons.PROGRAM_RUNNING, self.progress[:MAX_MESSAGE]
+        queued = self._list_queued()
+        if queued and queued == self.silos - self._connected:
+            message = f"{describe_queued(len(queued))}; a sum needs all silos connected at the same time"
+            return job_states.GATHERING, reasons.WAITING_FOR_QUEUED_SILOS, message
         gathering = now < self._waiting_since + self._gather
         message = f"{len(self._connected)} of {len(self.silos)} silos are connected; a sum needs all of them"
         return job_states.GATHERING, reasons.WAITING_FOR_MEMBERS if gathering else reasons.QUORUM_NOT_CONNECTED, message

@@ -14,6 +14,8 @@ on with the round waits of the previous one.
 There are three exceptions. A silo whose client waits in a queue, such as Slurm's, counts as gone at once. One whose
 client has given up, or keeps crashing, gets only the minimum. And one that is connected but still loads its data gets a
 round's timeout.
+
+`umbel.rounds.queued_silos` has the longer waits for queued and paused silos.
 """
 
 from __future__ import annotations
@@ -26,6 +28,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from umbel.rounds.actions import EndSession
+from umbel.rounds.members.queues import Queues
 from umbel.rounds.members.selection import select
 
 GONE_AFTER = 15.0  # seconds
@@ -68,6 +71,8 @@ class Membership:
 
     ``test_silos`` only evaluate. ``outside_quorum`` are the same silos unless no others train. They never count as
     available, so no round selects them or relies on them.
+
+    ``declared`` and ``left_at`` have the last number of examples of each silo that has left, and when it did.
     """
 
     test_silos: frozenset[str] = frozenset()
@@ -83,6 +88,9 @@ class Membership:
         self.members = members
         self._first_members = members or frozenset()
         self.sessions: dict[str, ConnectedMember] = {}
+        self.queues = Queues()
+        self.declared: dict[str, int] = {}
+        self.left_at: dict[str, float] = {}
         self._newest: dict[str, int] = {}  # also of silos that have left, so that no older session can take over
         self._absent_since: dict[str, float] = dict.fromkeys(members or (), now)
         self._queued: frozenset[str] = frozenset()
@@ -106,6 +114,7 @@ class Membership:
         self._queued -= {silo}  # the report that it is queued is older than this session
         self._loading.pop(silo, None)
         self._gave_up.discard(silo)
+        self.queues.note_join(silo)
         return old.number if old and old.number != session else None
 
     def begin_loading(self, silo: str, now: float) -> None:
@@ -130,6 +139,7 @@ class Membership:
     def give_up(self, silo: str) -> None:
         if self.patient:
             self._gave_up.add(silo)
+            self.queues.note_crash(silo)
             self._loading.pop(silo, None)
 
     def declare(self, silo: str, session: int, examples: int) -> None:
@@ -154,10 +164,13 @@ class Membership:
     def leave(self, silo: str, session: int, now: float) -> None:
         """End a session. Nothing happens if a newer one has replaced it."""
         if self._is_current(silo, session):
-            del self.sessions[silo]
+            examples = self.sessions.pop(silo).examples
             self._absent_since[silo] = now
-            if self.patient and not self.sessions:
-                self._all_absent_since = now
+            if self.patient:
+                self.declared[silo] = examples
+                self.left_at[silo] = now
+                if not self.sessions:
+                    self._all_absent_since = now
         elif silo in self._loading:
             self._loading[silo].left_at = now
 
@@ -191,6 +204,7 @@ class Membership:
         for silo in members - known:
             self._absent_since.setdefault(silo, now)
         self.members = members
+        self.queues.paused &= members
         self._absent_since = {s: t for s, t in self._absent_since.items() if s in members}
         return removed
 
@@ -228,7 +242,8 @@ class Membership:
         return self.member_count() - sum(map(self.is_member, self.outside_quorum))
 
     def awaits_test_silos(self) -> bool:
-        return any(self.is_member(silo) and not self.is_available(silo) for silo in self.outside_quorum)
+        unpaused = self.outside_quorum - self.queues.paused
+        return any(self.is_member(silo) and not self.is_available(silo) for silo in unpaused)
 
     def connected_count(self) -> int:
         return len(self.connected())
@@ -280,8 +295,9 @@ class Membership:
         return select(idle, count, by_examples=by_examples, seed=seed, round=round, attempt=attempt)
 
     def select_test_silos(self) -> dict[str, int]:
-        """Returns the connected test silos, with the numbers of their examples, to add them to a cohort."""
-        return {silo: examples for silo, examples in self.connected().items() if silo in self.test_silos}
+        """Returns the connected and the paused test silos, with their numbers of examples, to add them to a cohort."""
+        present = self.connected() | {silo: self.declared[silo] for silo in sorted(self.queues.paused)}
+        return {silo: examples for silo, examples in present.items() if silo in self.test_silos}
 
     def evaluators(self, busy: Collection[str] = ()) -> Collection[str]:
         """Returns the members that evaluate a model."""
@@ -343,7 +359,7 @@ class Membership:
 
     def _round_wait_ends(self) -> dict[str, float]:
         """Returns the end of the round wait for each absent member. One that has never joined the job has none."""
-        absent = (self.members or frozenset()) - self.sessions.keys()
+        absent = (self.members or frozenset()) - self.sessions.keys() - self.queues.paused
         ends = {silo: self._round_wait_ends_at(silo) if silo in self._newest else -math.inf for silo in absent}
         if self._inherited_waits is None:
             return ends
@@ -363,10 +379,13 @@ class Membership:
         return min(loading.since + self.timeout, loading.left_at + patience)
 
     def all_gone_at(self, silos: Iterable[str]) -> float | None:
-        """Returns the time at which all ``silos`` count as gone, which may be past; None while one is connected."""
+        """Returns the time at which all ``silos`` count as gone, which may be past.
+
+        Returns None while one of them is connected or paused.
+        """
         latest = float("-inf")
         for silo in silos:
-            if silo in self.sessions:
+            if silo in self.sessions or silo in self.queues.paused:
                 return None
             if silo not in self._queued:
                 latest = max(latest, self._gone_at(silo))
@@ -395,7 +414,7 @@ class Membership:
         return max(map(self._loading_ends_at, self._missing()), default=-math.inf)
 
     def _missing(self) -> frozenset[str]:
-        return (self.members or frozenset()) - self.sessions.keys() - self._queued
+        return (self.members or frozenset()) - self.sessions.keys() - self._queued - self.queues.paused
 
     # ---- a simulation's checkpoint
 

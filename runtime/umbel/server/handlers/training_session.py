@@ -22,7 +22,9 @@ from umbel.common.protocol_features import (
     HALF_PRECISION,
     INITIAL_VALIDATION,
     KEEPS_FILES,
+    LEAVING,
     MODEL_DIFFERENCES,
+    PAUSING,
     ZSTD,
 )
 from umbel.job import FederatedJob
@@ -77,7 +79,7 @@ class TrainingSession(MemberSession):
         self._features: tuple[str, ...] = ()
 
     def _note_features(self, hello: pb.Hello) -> None:
-        optional = (ENCODED_MODELS, codecs.INT8_TENSORS, CENSUS, COMPARES_CODE, FREE_REPEATS)
+        optional = (ENCODED_MODELS, codecs.INT8_TENSORS, CENSUS, COMPARES_CODE, FREE_REPEATS, LEAVING, PAUSING)
         self._features = tuple(feature for feature in optional if feature in hello.features)
 
     def _check_hello(self, hello: pb.Hello) -> str | None:
@@ -148,6 +150,11 @@ class TrainingSession(MemberSession):
             message.welcome.features.append(ZSTD)
         if self._job.spec.compression.model == "Int4":
             message.welcome.features.append(MODEL_DIFFERENCES)
+        # Under secure aggregation, a silo's work for a sum goes on after its update.
+        if LEAVING in self._features and not (self._job.spec.pool or self._job.spec.privacy.secure_aggregation):
+            message.welcome.features.append(LEAVING)
+        if PAUSING in self._features and self._sessions.waker.has_announced and self._driver.engine.allows_pauses:
+            message.welcome.features.append(PAUSING)
         if COMPARES_CODE in self._features:
             message.welcome.code.update(served_digests(self._job.spec.app.reference, self._sessions.code_paths))
         if self._driver.preflights.due():
@@ -204,6 +211,12 @@ class TrainingSession(MemberSession):
                 self._declined(message.decline)
             case "stored":
                 self._sessions.stored(channel)
+            case "leaving":
+                self._driver.feed(ev.Leaving(channel.silo, channel.number, message.leaving.requeues))
+                channel.send(pb.ServerMessage(leaving=pb.Leaving()))
+            case "pause":
+                if self._sessions.waker.is_present:
+                    self._driver.feed(ev.PauseAsked(channel.silo, channel.number))
             case "sum":
                 return None if self._driver.take_step(channel.silo, message.sum) else "PROTOCOL_ERROR"
             case _:

@@ -1,8 +1,8 @@
 """Decides how long the server of a finished job waits for its members to store the final model.
 
 The server waits for connected members, and for members that left less than the job's patience ago, since they may be
-reconnecting. After that time plus `ASK_SECONDS`, it waits only for members that have begun their download. This module
-does no IO.
+reconnecting. After that time plus `ASK_SECONDS`, it waits only for members that have begun their download. A paused
+member gets one timeout of a round to be started again and to ask. This module does no IO.
 """
 
 from __future__ import annotations
@@ -45,10 +45,17 @@ class Handover:
         self._downloading: set[str] = set()
         self._served: set[str] = set()
         self._gave_up: set[str] = set()
+        self._paused: set[str] = set()
+        self._paused_until = -math.inf
 
     def expect(self, silos: Iterable[str]) -> None:
         """Notes silos whose sessions were lost with an earlier process of this server."""
         self._left |= dict.fromkeys(silos, self._clock())
+
+    def expect_paused(self, silos: Iterable[str], seconds: float) -> None:
+        """Notes the silos that are paused at the job's end, and for how long they are waited for."""
+        self._paused = set(silos)
+        self._paused_until = self._clock() + seconds
 
     def connected(self, member: str) -> None:
         self._sessions[member] += 1
@@ -56,6 +63,7 @@ class Handover:
         self._gave_up.discard(member)
 
     def gave_up(self, member: str) -> None:
+        self._paused.discard(member)
         if member in self._left or member in self._sessions:
             self._gave_up.add(member)
 
@@ -82,7 +90,7 @@ class Handover:
 
     def asked(self, member: str) -> None:
         """Notes a request for the model."""
-        if self._has_model and self._is_early():
+        if self._has_model and (self._is_early() or member in self._list_waking()):
             self._downloading.add(member)
 
     def stored(self, member: str) -> None:
@@ -98,8 +106,14 @@ class Handover:
         early = self._is_early()
         if early and len(self._served) < at_least:
             return True
+        if any(map(is_member, self._list_waking())):
+            return True
         awaited = (*self._sessions, *self._left) if early else self._downloading
         return any(silo not in self._served and self._is_near(silo) and is_member(silo) for silo in awaited)
+
+    def _list_waking(self) -> set[str]:
+        """Returns the paused members that still have time to come for the final model."""
+        return self._paused - self._served if self._has_model and self._clock() < self._paused_until else set()
 
     def _is_early(self) -> bool:
         return self._clock() < self._ended + _asking_seconds(self.patience)

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from umbel.server.members.handover import Handover
+from umbel.server.members.waker import Waker
 from umbel.server.telemetry.silo_table import SiloTable
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.mailbox import Mailbox
@@ -64,6 +65,7 @@ class Sessions:
         self._open: dict[int, Channel] = {}
         self._expiries: dict[str, float] = {}  # Unix time at which the last certificate of each silo or pool expires
         self.handover = Handover()
+        self.waker = Waker()
 
     def open(self, silo: str, *, model_codec: str = "") -> Channel:
         channel = Channel(silo, next(self._numbers), model_codec)

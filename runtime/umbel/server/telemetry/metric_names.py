@@ -86,7 +86,9 @@ METRICS: dict[str, DeclaredMetric] = {
     "fl_privacy_epsilon_budget": _gauge("spec.privacy.differentialPrivacy.epsilon.", when_known=True),
     "fl_round_start_timestamp_seconds": _gauge("Unix time when the last released round opened."),
     "fl_job_round_timeout_seconds": _gauge("Time limit of a round, for training plus evaluation."),
-    "fl_round_deadline_timestamp_seconds": _gauge("Unix time of the current deadline; 0 if no round is open."),
+    "fl_round_deadline_timestamp_seconds": _gauge(
+        "Unix time of the current deadline; 0 if no round is open, or it waits for a queue."
+    ),
     "fl_job_rounds_missing_silos_in_a_row": _gauge(
         "Rounds in a row that lack a silo's update, or its evaluation. 0 unless every round asks every silo.",
         phase=RELEASED,
@@ -100,6 +102,9 @@ METRICS: dict[str, DeclaredMetric] = {
     "fl_model_update_norm": _gauge("2-norm of the last released mean update.", buffered=True, when_known=True),
     "fl_server_update_buffer_bytes": _gauge("Bytes of updates that the server was holding.", buffered=True),
     "fl_silos": _gauge("Members by state.", state=("connected", "absent")),
+    "fl_silos_queued": _gauge("Absent members whose clients are waiting for an allocation at their sites."),
+    "fl_silos_paused": _gauge("Absent members whose clients have paused."),
+    "fl_round_waiting_for_queued_silos": _gauge("1 while the job cannot continue without a queued silo."),
     "fl_silo_certificate_earliest_expiry_timestamp_seconds": _gauge(
         "Unix time when the first of the connected silos' certificates ends.", when_known=True
     ),

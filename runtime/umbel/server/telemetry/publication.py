@@ -19,7 +19,7 @@ from umbel.aggregation.departures import explain_once
 from umbel.common import job_states
 from umbel.core.round_record import RoundRecord
 from umbel.job import FederatedJob
-from umbel.rounds.reasons import RELEASING, UNMASKING
+from umbel.rounds.reasons import RELEASING, UNMASKING, WAITING_FOR_QUEUED_SILOS
 from umbel.rounds.view import View
 from umbel.server.code_check import warn_of_other_code
 from umbel.server.released_rounds import ReleasedRounds, without_silos
@@ -234,6 +234,8 @@ class Publication:
             "members": view.members,
             "connected": view.connected,
             "invited": view.invited,
+            **({"queued": view.queued} if view.queued else {}),
+            **({"paused": view.paused} if view.paused else {}),
             **({"silos": [row.as_json() for row in rows]} if rows else {}),
             "secondsToDeadline": None if left is None else round(left, 1),
             "secondsToEnd": None if view.seconds_to_end is None else round(view.seconds_to_end, 1),
@@ -280,8 +282,12 @@ class Publication:
         self._metrics.set("fl_job_rounds_target", view.round if view.phase == job_states.COMPLETE else view.total)
         self._metrics.set("fl_silos", view.connected, state="connected")
         self._metrics.set("fl_silos", max(0, view.members - view.connected), state="absent")
+        waits_for_queue = view.reason == WAITING_FOR_QUEUED_SILOS
+        self._metrics.set("fl_silos_queued", view.queued)
+        self._metrics.set("fl_silos_paused", view.paused)
+        self._metrics.set("fl_round_waiting_for_queued_silos", float(waits_for_queue))
         self._metrics.set("fl_job_round_timeout_seconds", view.timeout + view.evaluation_timeout * self._evaluates)
-        deadline = self._step.update_deadline(view, time.time()) if view.phase in OPEN else 0.0
+        deadline = self._step.update_deadline(view, time.time()) if view.phase in OPEN and not waits_for_queue else 0.0
         self._metrics.set("fl_round_deadline_timestamp_seconds", deadline)
         # The engine counts before the round is released, and all numbers of a round have to appear at once.
         if view.phase not in UNRELEASED:

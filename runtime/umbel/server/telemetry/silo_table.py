@@ -12,7 +12,7 @@ job has ended.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -78,9 +78,13 @@ class SiloTable:
 
     Args:
         saved: What `state` returned in an earlier process: {} for a new job, and None if that state is lost.
+
+    Attributes:
+        list_paused_without_work: Returns the silos to show as Paused. The operator wakes all other paused silos.
     """
 
     def __init__(self, job: FederatedJob | None = None, saved: Mapping[str, Any] | None = None) -> None:
+        self.list_paused_without_work: Callable[[], Collection[str]] = frozenset
         self._listed = [] if job is None or job.spec.pool else [silo.name for silo in job.spec.silos]
         self._takes_exceptions = job is not None and job.spec.privacy.differential_privacy is None
         self._test_silos = frozenset() if job is None else job.spec.test_silos
@@ -221,16 +225,19 @@ class SiloTable:
         """The first call with the job's outcome fixes the rows for good."""
         names = [*self._listed, *sorted((self._joined | self._gave_up.keys()).difference(self._listed))]
         if phase not in job_states.ENDED:
-            return [self._live_row(name) for name in names]
+            paused = self.list_paused_without_work()
+            return [self._live_row(name, is_paused=name in paused) for name in names]
         if self._final is None:
             self._final = [self._final_row(name, job_failed=phase == job_states.FAILED) for name in names]
             if reason in AT_ONCE:  # there was no round to miss
                 self._final = [replace(row, rounds="") for row in self._final]
         return self._final
 
-    def _live_row(self, silo: str) -> SiloRow:
+    def _live_row(self, silo: str, *, is_paused: bool) -> SiloRow:
         if silo in self._sessions:
             state = silo_rows.CONNECTED
+        elif is_paused:
+            state = silo_rows.PAUSED
         else:
             was_connected = silo in self._left or silo in self._joined  # the latter outlasts a restart
             state = silo_rows.DISCONNECTED if was_connected and not self._is_prepared else silo_rows.STARTING

@@ -57,19 +57,22 @@ EARLIER = [
 ]
 SETTINGS, QUEUED = ("set_settings", OWN), ("set_queued", frozenset({"b"}))
 STARTING = ("set_starting", frozenset())
+REQUEUING = ("set_requeuing", frozenset())
 
 
 async def test_all_instructions_arrive(tmp_path: Path) -> None:
     async with server(tmp_path) as (admin, address, listener):
         await admin.send(address, "digits", "default", INSTRUCTIONS)
         # A member may come in at once, so that its settings have to be there.
-        assert listener.heard == [("set_keys", {}), *EARLIER[:-1], SETTINGS, STARTING, EARLIER[-1], QUEUED]
+        assert listener.heard == [("set_keys", {}), *EARLIER[:-1], SETTINGS, STARTING, EARLIER[-1], REQUEUING, QUEUED]
+        await admin.send(address, "digits", "default", replace(INSTRUCTIONS, crashed=frozenset({"a"})))
+        assert listener.heard[-2:] == [("note_crashed", frozenset({"a"})), QUEUED]
 
 
 async def test_a_server_of_an_earlier_version_gets_what_it_knows(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    whole, later = endpoints._routes, ("/settings", "/queued", "/keys", "/starting")
+    whole, later = endpoints._routes, ("/settings", "/queued", "/keys", "/starting", "/requeuing")
     monkeypatch.setattr(endpoints, "_routes", lambda control: [r for r in whole(control) if r.path not in later])
     async with server(tmp_path) as (admin, address, listener):
         await admin.send(address, "digits", "default", INSTRUCTIONS)

@@ -135,6 +135,16 @@ def test_a_slurm_client_is_requeuing_between_two_allocations() -> None:
     assert requeuing_after(world, "Preempted") == [False]
 
 
+def test_the_server_hears_of_a_crash_but_not_of_a_preemption() -> None:
+    world = started()
+    told = []
+    for reason in ("Failed", "Queued", "Killed", "Preempted", "TimeLimit", "Running"):
+        report(world, "hospital-b", reason)
+        world.one_pass()
+        told.append(world.instructions.crashed == {"hospital-b"})
+    assert told == [True, False, True, False, False, False]
+
+
 def test_a_starting_pod_is_requeuing_only_after_a_queue_or_an_eviction() -> None:
     world = started()
     assert requeuing_after(world, "Running", "Pending") == [False, False]

@@ -1,0 +1,65 @@
+"""Asks the server for a pause once a client has had no task for policy.pauseAfterSeconds."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from pathlib import Path
+
+from umbel.client.protocol.current_link import Link
+from umbel.client.storage.checkpoints import repeats_epoch
+from umbel.client.work.task_runner import TaskRunner
+from umbel.common.protocol_features import PAUSING
+from umbel.wire import umbel_pb2 as pb
+from umbel.wire.transport import TransportError
+
+log = logging.getLogger("umbel.client")
+
+NOT_OFFERED = (
+    "the server does not offer it. Pausing needs a hub and a server of Umbel 0.10 or later, and a synchronous job in "
+    "which every round asks every silo, without secure aggregation"
+)
+REPEATS_EPOCH = "a restart would repeat the script's epoch. To avoid that, iterate over the batches with `script.steps`"
+
+
+class PauseTimer:
+    """The idle time of a client. The server agrees to a pause by ending the session; without an answer, it stays.
+
+    Args:
+        seconds: How long the client has to be idle.
+        state: The silo's state directory.
+    """
+
+    def __init__(self, seconds: float, tasks: TaskRunner, state: Path) -> None:
+        self._seconds = seconds
+        self._tasks = tasks
+        self._state = state
+        self._waiting: asyncio.Task[None] | None = None
+        self._logged: set[str] = set()
+
+    def restart(self, link: Link) -> None:
+        """Counts from the end of the current task, or from now if there is none."""
+        self.stop()
+        self._waiting = asyncio.create_task(self._ask_when_idle(link))
+
+    def stop(self) -> None:
+        if self._waiting is not None:
+            self._waiting.cancel()
+
+    async def _ask_when_idle(self, link: Link) -> None:
+        while True:
+            await self._tasks.until_idle()
+            await asyncio.sleep(self._seconds)
+            if PAUSING not in link.features:
+                return self._explain(NOT_OFFERED)
+            if repeats_epoch(self._state):
+                return self._explain(REPEATS_EPOCH)
+            if not self._tasks.keeps_work:
+                with contextlib.suppress(TransportError):
+                    await link.send(pb.ClientMessage(pause=pb.Pause()))
+
+    def _explain(self, reason: str) -> None:
+        if reason not in self._logged:
+            self._logged.add(reason)
+            log.warning("policy.pauseAfterSeconds: this client does not pause, because %s", reason)

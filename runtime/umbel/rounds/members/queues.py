@@ -1,0 +1,80 @@
+"""Tracks which silos are between two allocations of their cluster, and which have paused."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Container
+
+from umbel.rounds import events as ev
+
+QueueReport = ev.QueuedChanged | ev.RequeuingChanged | ev.ClientsCrashed
+
+
+class Queues:
+    """What a server knows about absent silos that will come back by themselves, or when they are woken.
+
+    A silo counts as queued from the end of its allocation until it joins again. The operator's reports end when the
+    client starts, so the silo gets one more timeout to load its data. A client that has crashed also goes through the
+    queue, but does not count: a job would otherwise wait for a crash loop until its deadline.
+
+    Attributes:
+        paused: The silos that have paused, until they join again or miss a deadline.
+    """
+
+    def __init__(self) -> None:
+        self.paused: set[str] = set()
+        self._in_queue: frozenset[str] = frozenset()
+        self._requeuing: frozenset[str] = frozenset()
+        self._queued_until: dict[str, float] = {}
+        self._crashed: set[str] = set()
+
+    def __bool__(self) -> bool:
+        """Whether any silo may be queued or paused. Jobs without such silos skip all rules about them."""
+        return bool(self._queued_until or self.paused or self._in_queue or self._requeuing)
+
+    def take_report(self, event: QueueReport, connected: Container[str], loaded_at: float) -> None:
+        """Applies a report of the operator.
+
+        Args:
+            loaded_at: When a client that starts now has to have loaded its data.
+        """
+        before = self._in_queue | self._requeuing
+        match event:
+            case ev.QueuedChanged():
+                self._in_queue = event.silos
+            case ev.RequeuingChanged():
+                self._requeuing = event.silos
+            case ev.ClientsCrashed():
+                self._crashed |= {silo for silo in event.silos if silo not in connected}
+        reported = self._in_queue | self._requeuing
+        self._queued_until |= dict.fromkeys(reported - before, math.inf)
+        for silo in before - reported:
+            # A report that began during a session is kept, because that connection may be dead.
+            if silo in self._queued_until or silo not in connected:
+                self._queued_until[silo] = loaded_at
+
+    def expect_report(self, silo: str, until: float) -> None:
+        """Counts a silo as queued whose client has said so itself. Its agent may take minutes to notice."""
+        self._queued_until[silo] = max(until, self._queued_until.get(silo, until))
+
+    def note_crash(self, silo: str) -> None:
+        self._crashed.add(silo)
+        self.paused.discard(silo)
+
+    def note_join(self, silo: str) -> None:
+        self._queued_until.pop(silo, None)
+        self._crashed.discard(silo)
+        self.paused.discard(silo)
+
+    def is_queued(self, silo: str, now: float) -> bool:
+        """Whether a silo counts as queued, provided that it is not connected."""
+        is_reported = silo in self._in_queue or silo in self._requeuing
+        return silo not in self._crashed and (is_reported or now < self._queued_until.get(silo, -math.inf))
+
+    def list_queued(self, connected: Container[str], now: float) -> set[str]:
+        candidates = self._queued_until.keys() | self._in_queue | self._requeuing
+        return {silo for silo in candidates if silo not in connected and self.is_queued(silo, now)}
+
+    def list_expiries(self) -> Collection[float]:
+        """Returns the times at which silos stop counting as queued without a report."""
+        return [until for until in self._queued_until.values() if until < math.inf]
