@@ -19,6 +19,7 @@ from umbel_operator.agent.snapshots.on_disk import observe_snapshot
 from umbel_operator.agent.storage import directory, file_sender
 from umbel_operator.agent.storage.audit_parts import RecordStore, read_if_allowed
 from umbel_operator.agent.storage.reading_pods import reader_settings
+from umbel_operator.agent.values import queue_time
 from umbel_operator.agent.values.federatedclient import CLIENT
 from umbel_operator.agent.values.printable import printable
 from umbel_operator.agent.values.snapshot_messages import Outcome, TakenSnapshot, decode_outcome
@@ -89,6 +90,10 @@ class KeptFiles(Protocol):
         """Writes the stream that `file_sender` describes."""
         ...
 
+    async def read_queue_seconds(self) -> float:
+        """Returns how long the client has waited in the silo's queue, over all its starts."""
+        ...
+
 
 @dataclass(frozen=True, slots=True)
 class FilesInFolder:
@@ -119,6 +124,13 @@ class FilesInFolder:
     async def send_saved_files(self, write: Callable[[bytes], object], *, content: bool) -> None:
         state = self._find_folder() / directory.STATE
         file_sender.send_files(str(state), kept_files.FOLDER, kept_files.COPIES, write, content=content)
+
+    async def read_queue_seconds(self) -> float:
+        folder = self._find_folder()
+        try:
+            return directory.read_queue_time(folder).seconds
+        except OSError as error:
+            raise CliError(f"{folder}: cannot be read ({error.strerror})") from None
 
     def _find_folder(self) -> Path:
         try:
@@ -222,6 +234,10 @@ class FilesOnVolume:
         async with volume_reader.output(self.api, await self.find_claim(), command) as blocks:
             async for block in blocks:
                 write(block)
+
+    async def read_queue_seconds(self) -> float:
+        annotations = (await self._find_state())["metadata"].get("annotations") or {}
+        return queue_time.QueueTime.parse(annotations.get(queue_time.ANNOTATION, "")).seconds
 
     async def find_claim(self) -> volume_reader.VolumeClaim:
         api = self.api

@@ -13,6 +13,7 @@
     owner.json      the client and the job that the folder belongs to
     attempt.json    the last start of the client
     begun           when the client was first started
+    queue-time.json how long its Slurm jobs have waited in the queue
     token           of the start that is wanted
     outlet          the outlet's address, for a Slurm job
     tls/            key, certificate, CAs, and the terms of a job that has any
@@ -42,6 +43,7 @@ from umbel.common import failure, files, pausing
 from umbel.errors import UmbelError
 from umbel_operator.agent.snapshots.on_disk import observe_snapshot
 from umbel_operator.agent.storage.locks import is_locked, locked
+from umbel_operator.agent.values import queue_time
 from umbel_operator.agent.values.client_records import ClientStart, Owner
 from umbel_operator.agent.values.federatedclient import JobReference
 from umbel_operator.agent.values.managed_client import GPU_MISSING, PRIVACY
@@ -279,6 +281,11 @@ def rotate_large_log(path: Path) -> None:
             shutil.copyfile(path, path.with_name(path.name + ".1"))
             path.with_name(path.name + ".1").chmod(0o600)
             os.truncate(path, 0)
+
+
+def read_queue_time(folder: Path) -> queue_time.QueueTime:
+    """Returns how long the folder's client has waited in the queue. Raises OSError."""
+    return queue_time.QueueTime.parse(_read_text(folder / queue_time.FILE) or "")
 
 
 def _read_folder(folder: Path) -> ClientFolder | None:

@@ -12,13 +12,14 @@ from typing import Any, BinaryIO
 import click
 
 from umbel.cli.options import OUT
-from umbel.client.reporting import own_metrics
+from umbel.client.reporting import own_metrics, time_totals
 from umbel.common.console_table import format_table
 from umbel.common.failure import bounded
 from umbel.common.trial_messages import MODEL as TRIAL_MODEL
 from umbel.errors import CliError
 from umbel.manifest.fields.scalars import LABEL
 from umbel.provenance.record_file import name_record, parse_record
+from umbel.report.units import as_duration
 from umbel.tensors.placeholder import NO_MODEL, is_placeholder_file
 from umbel_operator.agent.audit import chain, entries
 from umbel_operator.agent.decisions.policy import WORDS
@@ -49,12 +50,21 @@ def logs(job: str, uid: str, image: str, **where: Any) -> None:
     """Print the log of this silo's client of JOB, from all its starts, also after the job has ended."""
     client = ClientChoice(job, uid, image)
     text = io.BytesIO()
-    obstacle = AgentState.of(**where).run(lambda storage: _copy_log(storage, client, text))
+    state = AgentState.of(**where)
+    obstacle = state.run(lambda storage: _copy_log(storage, client, text))
     click.echo(text.getvalue().decode(errors="replace"), nl=False)
     if obstacle:
         raise CliError(f"{job}: its client cannot start, since {obstacle}")
     if not text.getvalue():
         raise CliError(f"{job}: has no log; its client has a version before Umbel 0.2, or {NOT_STARTED}")
+    if state.site.policy.pause_after_seconds is not None and state.run(lambda it: _is_older_client(it, client)):
+        note = "no client of Umbel 0.10 or newer has run, and older ones ignore policy.pauseAfterSeconds"
+        click.echo(f"{job}: {note}", err=True)
+
+
+async def _is_older_client(storage: SiloStorage, client: ClientChoice) -> bool:
+    """Every client that can pause also records its times."""
+    return not await storage.client_files(client).copy_state([time_totals.FILE], io.BytesIO())
 
 
 async def _copy_log(storage: SiloStorage, client: ClientChoice, into: BinaryIO) -> str:
@@ -107,6 +117,8 @@ def metrics(job: str, uid: str, image: str, **where: Any) -> None:
 
     After `umbel agent try --train`, the column alone has the same round of this silo's training by itself, if
     that has had the job's image, settings and data.
+
+    A line on standard error says how long the job's clients ran, trained and waited in the queue.
     """
     state = AgentState.of(**where)
     client = ClientChoice(job, uid, image)
@@ -114,12 +126,13 @@ def metrics(job: str, uid: str, image: str, **where: Any) -> None:
     why = "an analysis has none, and a training has none until its client (Umbel 0.4 or newer) has evaluated"
     missing = CliError(f"{job}: has no metrics here; {why}")
     try:
-        files = [own_metrics.FILE, own_metrics.SETUP_FILE]
-        state.run(lambda storage: storage.client_files(client).copy_state(files, content))
+        queue_seconds = state.run(lambda storage: _copy_metrics(storage, client, content))
     except NoClientState as error:
         if uid:
             raise
         missing = error
+    else:  # not on standard output, where programs read the table
+        click.echo(f"{job}: {_describe_times(time_totals.parse(content.getvalue()), queue_seconds)}", err=True)
     evaluations = own_metrics.parse(content.getvalue())
     alone = read_alone_metrics(state, job, uid, evaluations)
     if not evaluations:
@@ -141,6 +154,23 @@ def metrics(job: str, uid: str, image: str, **where: Any) -> None:
         rows.append([str(each.round), str(each.examples), *("-" if it is None else f"{it:.4g}" for it in values)])
     for line in format_table(rows, right_from=0):
         click.echo(line)
+
+
+async def _copy_metrics(storage: SiloStorage, client: ClientChoice, into: BinaryIO) -> float:
+    """Copies the client's time totals and metrics at once, since that may need a pod. Returns its seconds in the
+    queue."""
+    files = storage.client_files(client)
+    await files.copy_state([time_totals.FILE, own_metrics.FILE, own_metrics.SETUP_FILE], into)
+    return await files.read_queue_seconds()
+
+
+def _describe_times(totals: time_totals.TimeTotals | None, queue_seconds: float) -> str:
+    waited = f"waited {as_duration(queue_seconds)} in the queue"
+    if totals is None:
+        return f"its clients {waited}; none has recorded its running time, which needs Umbel 0.10 or newer"
+    starts = "1 start" if totals.starts == 1 else f"{totals.starts} starts"
+    work = f"trained {as_duration(totals.trained)}, evaluated {as_duration(totals.evaluated)}"
+    return f"its clients ran {as_duration(totals.ran)} in {starts}, {work}, and {waited}"
 
 
 def _print_alone(alone: Mapping[int, Mapping[str, float]]) -> None:

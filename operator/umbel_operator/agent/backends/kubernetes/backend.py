@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import contextlib
 import os
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
@@ -25,7 +26,7 @@ from umbel_operator.agent.backends.kubernetes.pod_client import ClusterObjects, 
 from umbel_operator.agent.confinement.in_pod import probe_warning
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.settings.site_datasets import SiteDataset
-from umbel_operator.agent.values import identity
+from umbel_operator.agent.values import identity, queue_time
 from umbel_operator.agent.values.backend_error import UNREACHABLE, BackendError
 from umbel_operator.agent.values.federatedclient import (
     CLIENT,
@@ -96,6 +97,8 @@ class KubernetesBackend:
             message = "the silo has another client of this name; the agent's log says what to do"
             raise BackendError(REFUSED, message, temporary=False)
         self._log_probe_warning(name, pods)
+        if client is not None:
+            await self._record_queue_time(client.job.uid, volumes, pods)
         starting = bool(pods) and not diagnosis.running(pods)
         missing = dataset is not None and starting and await self._secret_missing(name, dataset)
         objects = ClusterObjects(
@@ -115,6 +118,19 @@ class KubernetesBackend:
         if client is not None and client.continues is not None:
             objects = replace(objects, earlier_volume=await self._state_volume(client.continues))
         return PodClient(client, site, objects.without(foreign), self._namespace, self._image)
+
+    async def _record_queue_time(self, job: str, volumes: Iterable[Object], pods: Iterable[Object]) -> None:
+        """Adds the newest pod's wait to an annotation of the state volume, which outlives the job's pods."""
+        volume = next((obj["metadata"] for obj in volumes if job_uid(obj) == job), None)
+        pod = diagnosis.newest(obj for obj in pods if job_uid(obj) == job)
+        if volume is None or pod is None:
+            return
+        stored = queue_time.QueueTime.parse((volume.get("annotations") or {}).get(queue_time.ANNOTATION, ""))
+        updated = queue_time.add_wait(stored, diagnosis.queue_wait(pod), time.time())
+        if updated is not None:
+            body = {"metadata": {"annotations": {queue_time.ANNOTATION: updated.text()}}}
+            with contextlib.suppress(kube.ApiError, AccessError):  # the next observation tries again
+                await self._api.patch(kube.PVC, volume["name"], self._namespace, body)
 
     def _log_probe_warning(self, name: str, pods: Iterable[Object]) -> None:
         logged = self._probe_warnings.pop(name, "")

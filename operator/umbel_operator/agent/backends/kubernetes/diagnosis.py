@@ -18,6 +18,7 @@ from umbel_operator.agent.confinement.in_pod import probe_end, probe_waiting
 from umbel_operator.agent.decisions.lifecycle import final_of, rounds_so_far, says_paused, settings_to_raise
 from umbel_operator.agent.values.federatedclient import JOB_UID
 from umbel_operator.agent.values.managed_client import Diagnosis, failed, gave_up, not_ready, ready, without_gpu
+from umbel_operator.agent.values.queue_time import QueueWait
 from umbel_operator.client_schema import NOT_ENOUGH
 from umbel_operator.conditions import find, seconds
 
@@ -133,6 +134,15 @@ def has_paused(pod: Object) -> bool:
     """Whether the pod's client has paused. The kubelet starts its container again, which then only waits."""
     ends = _ends(_container(pod))
     return any(end.get("exitCode") == exit_codes.PAUSED or says_paused(end.get("message") or "") for end in ends)
+
+
+def queue_wait(pod: Object) -> QueueWait:
+    """Returns the time from the pod's creation until it got a node, which includes its wait for Kueue."""
+    metadata = pod["metadata"]
+    scheduled = find((pod.get("status") or {}).get("conditions"), "PodScheduled")
+    ended = scheduled.get("lastTransitionTime") if scheduled.get("status") == "True" else None
+    ended = ended or metadata.get("deletionTimestamp")
+    return QueueWait(seconds(metadata["creationTimestamp"]), seconds(ended) if ended else None)
 
 
 def queued(pods: Iterable[Object]) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -12,7 +13,7 @@ from umbel_operator import logs
 from umbel_operator.agent.backends.local import abandoned_snapshots, actions
 from umbel_operator.agent.backends.local.disk_errors import reporting_disk_errors
 from umbel_operator.agent.backends.slurm.images import ImagePulls, file_to_pull
-from umbel_operator.agent.backends.slurm.jobs import CancelJob, PullImage, SlurmJobs, SubmitJob
+from umbel_operator.agent.backends.slurm.jobs import CancelJob, PullImage, SlurmJobs, SubmitJob, queue_wait
 from umbel_operator.agent.backends.slurm.queue import Queue
 from umbel_operator.agent.backends.slurm.scheduler.base import (
     BatchJob,
@@ -25,7 +26,15 @@ from umbel_operator.agent.backends.slurm.scheduler.base import (
 from umbel_operator.agent.backends.slurm.slurm_client import SlurmClient
 from umbel_operator.agent.confinement.probe_result import collect_from_slurm
 from umbel_operator.agent.settings.site import SiteFile
-from umbel_operator.agent.storage.directory import LOG, ClientFolder, StateDirectory, rotate_large_log
+from umbel_operator.agent.storage.directory import (
+    LOG,
+    ClientFolder,
+    StateDirectory,
+    read_queue_time,
+    rotate_large_log,
+    write,
+)
+from umbel_operator.agent.values import queue_time
 from umbel_operator.agent.values.backend_error import BackendError
 from umbel_operator.agent.values.client_records import Owner
 from umbel_operator.agent.values.federatedclient import FederatedClient
@@ -73,6 +82,7 @@ class SlurmBackend:
     async def observe(self, name: str, client: FederatedClient | None, site: SiteFile) -> SlurmClient:
         folders = await asyncio.to_thread(self._folders_of, name)
         jobs = await self._jobs(folders)
+        await asyncio.to_thread(_record_queue_times, folders, jobs, site.silo)
         home = self._directory.folder(Owner.of(client)) if client is not None else None
         managed = SlurmClient(
             client,
@@ -248,6 +258,19 @@ def _collect_output(content: ClientFolder) -> None:
     rotate_large_log(content.folder / LOG)
     for message in collect_from_slurm(content.folder):
         logs.warning("a client's container is not as promised", client=content.owner.client, error=message)
+
+
+def _record_queue_times(folders: Sequence[ClientFolder], jobs: SlurmJobs, silo: str) -> None:
+    """Adds the wait of each folder's current job to the total in that folder."""
+    for content in folders:
+        job = jobs.find(content.start, silo) if content.start is not None else None
+        wait = queue_wait(job) if job is not None else None
+        if wait is None:
+            continue
+        with contextlib.suppress(OSError):  # the next observation tries again
+            updated = queue_time.add_wait(read_queue_time(content.folder), wait, time.time())
+            if updated is not None:
+                write(content.folder / queue_time.FILE, updated.text())
 
 
 def _unreachable(error: Unavailable | Rejected, *, log: bool = True) -> BackendError:

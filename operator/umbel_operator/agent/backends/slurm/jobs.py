@@ -12,6 +12,7 @@ from umbel_operator.agent.backends.slurm.scheduler.options import JobOptions
 from umbel_operator.agent.settings.slurm import SlurmSettings
 from umbel_operator.agent.storage.image_files import ImageFile
 from umbel_operator.agent.values.client_records import ClientStart
+from umbel_operator.agent.values.queue_time import QueueWait
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +89,15 @@ class SlurmJobs:
 
     def comment(self, folder: Path) -> str:
         return f"{self.mark} {folder.name}"
+
+
+def queue_wait(job: BatchJob) -> QueueWait | None:
+    """Returns the job's wait in the queue, if Slurm tells it. The start time of a queued job is only an estimate."""
+    is_queued = job_status(job).phase is JobPhase.QUEUED
+    ended = None if is_queued else job.started or job.ended
+    if job.submitted is None or (ended is None and not is_queued):
+        return None
+    return QueueWait(job.submitted, ended)
 
 
 def job_name(silo: str, token: str) -> str:
