@@ -13,7 +13,17 @@ from umbel.cli.main import run
 
 def umbel(*words: Any, fails: bool = False) -> str:
     """Returns what the command prints, or with ``fails`` its error."""
+    out, err = _run(words, fails=fails)
+    return err if fails else out
+
+
+def umbel_notes(*words: Any) -> str:
+    """Returns what a successful command prints on standard error."""
+    return _run(words, fails=False)[1]
+
+
+def _run(words: tuple[Any, ...], *, fails: bool) -> tuple[str, str]:
     with contextlib.redirect_stdout(io.StringIO()) as out, contextlib.redirect_stderr(io.StringIO()) as err:
         code = run([str(word) for word in words])
     assert (code != 0) == fails, out.getvalue() + err.getvalue()
-    return err.getvalue() if fails else out.getvalue()
+    return out.getvalue(), err.getvalue()

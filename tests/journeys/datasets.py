@@ -35,6 +35,17 @@ def spoil(dataset: Path, code: str) -> None:
 
 
 @contextlib.contextmanager
+def hold(dataset: Path, place: str) -> Iterator[Callable[[], None]]:
+    """Holds the silo back at this place of its code, with no time limit. Yields a function that releases it early."""
+    file = dataset / f"hold-{place}"
+    file.touch()
+    try:
+        yield file.unlink
+    finally:
+        file.unlink(missing_ok=True)
+
+
+@contextlib.contextmanager
 def gate(file: Path) -> Iterator[Callable[[], bool]]:
     """Whoever opens the file waits until the block ends. Yields a function that tells whether somebody does.
 

@@ -50,6 +50,10 @@ class Hub(Place):
         """Runs `umbel agent` with these words, as the silo's administrator."""
 
     @abstractmethod
+    def time_totals(self, silo: str) -> str:
+        """Returns what `umbel agent metrics` prints on standard error for the current job."""
+
+    @abstractmethod
     def stop_agent(self, silo: str) -> None: ...
 
     @abstractmethod
@@ -64,21 +68,21 @@ class Hub(Place):
         """Adds a line to the silo's audit record that is no entry."""
 
     @abstractmethod
-    def set_approval(self, silo: str, approval: str) -> None:
-        """Restarts the agent with this `policy.approval`."""
+    def set_policy(self, silo: str, key: str, value: object) -> None:
+        """Restarts the agent with this setting of its `policy`. None removes the setting."""
 
     @abstractmethod
     def runs_client(self, silo: str) -> bool: ...
 
     @contextlib.contextmanager
     def approving_by_hand(self, silo: str) -> Iterator[None]:
-        self.set_approval(silo, "Manual")
+        self.set_policy(silo, "approval", "Manual")
         self._asking_silo = silo
         try:
             yield
         finally:
             self._asking_silo = ""
-            self.set_approval(silo, "Auto")
+            self.set_policy(silo, "approval", "Auto")
 
     def approve_at(self, silo: str) -> None:
         self.until(lambda: self.decision_of(silo), "the agent's first look")
@@ -87,11 +91,16 @@ class Hub(Place):
 
     def decision_of(self, silo: str) -> str:
         """Returns the reason of the condition Accepted that the silo reports for the current job."""
-        for client in self._cluster.client.listed(f"{UMBEL}/federatedclients", f"umbel.dev/job={self.name}"):
-            if client["spec"]["silo"] == silo:
-                conditions = client.get("status", {}).get("conditions", ())
-                return next((one["reason"] for one in conditions if one["type"] == "Accepted"), "")
-        return ""
+        conditions = self.client_of(silo).get("status", {}).get("conditions", ())
+        return next((one["reason"] for one in conditions if one["type"] == "Accepted"), "")
+
+    def client_of(self, silo: str) -> Object:
+        """Returns the silo's FederatedClient for the current job, or {}."""
+        clients = self._cluster.client.listed(f"{UMBEL}/federatedclients", f"umbel.dev/job={self.name}")
+        return next((client for client in clients if client["spec"]["silo"] == silo), {})
+
+    def warning_events(self) -> str:
+        return self._cluster.kubectl("get", "events", f"--field-selector=involvedObject.name={self.name},type=Warning")
 
     def apply(self, manifest: Object) -> None:
         self.name = manifest["metadata"]["name"]

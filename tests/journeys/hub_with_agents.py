@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 from agent.silos_with_agents import Agent, running
 from api.operator_process import Operator, install
-from commands import umbel
+from commands import umbel, umbel_notes
 from ordinary_user import OrdinaryUser
 from umbel_cluster import charts
 from umbel_cluster.api import Api, serving
@@ -68,6 +68,12 @@ class HubWithAgents(Hub):
     def ask_agent(self, silo: str, *words: str) -> str:
         return self._agents[silo].ask(*words)
 
+    def time_totals(self, silo: str) -> str:
+        agent = self._agents[silo]
+        backend = [option for option in agent.options if option.startswith("--backend")]
+        where = [f"--site={agent.folder}/site.yaml", f"--state-dir={agent.state_dir}", *backend]
+        return umbel_notes("agent", "metrics", self.name, *where)
+
     def fetch_files(self, silo: str) -> Path:
         new_folder = self._agents[silo].folder / f"{self.name}.files"  # the agent's user may write only there
         self.ask_agent(silo, "files", self.name, "-o", str(new_folder))
@@ -86,10 +92,10 @@ class HubWithAgents(Hub):
         with max(self._agents[silo].state_dir.glob("audit/*.jsonl")).open("a") as part:
             part.write("damaged\n")
 
-    def set_approval(self, silo: str, approval: str) -> None:
+    def set_policy(self, silo: str, key: str, value: object) -> None:
         agent = self._agents[silo]
         agent.end()
-        agent.site["policy"] = {**agent.site["policy"], "approval": approval}
+        agent.site["policy"] = {**agent.site["policy"], key: value}
         agent.start()
 
     def runs_client(self, silo: str) -> bool:
@@ -150,9 +156,6 @@ class HubWithAgents(Hub):
         pod = self.until(lambda: next((p for p in list(self._servers.values()) if p.job == self.name), None), "its pod")
         self.until(lambda: pod not in list(self._servers.values()), "the end of the server's pod")
         return pod
-
-    def warning_events(self) -> str:
-        return self._api.kubectl("get", "events", f"--field-selector=involvedObject.name={self.name},type=Warning")
 
     def server_metrics(self) -> str:
         return fetch(f"http://{self._server().admin_address}:9090/metrics")

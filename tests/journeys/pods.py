@@ -16,7 +16,7 @@ import pytest
 import yaml
 from cluster.data import keep_data
 from clusters import running
-from commands import umbel
+from commands import umbel, umbel_notes
 from umbel_cluster import charts, images
 from umbel_cluster.cluster import Cluster
 from umbel_cluster.registry import Uploader
@@ -58,6 +58,9 @@ class HubWithPods(Hub):
             patch.setenv("XDG_STATE_HOME", str(self.folder))  # where the command notes what it has shown
             return umbel("agent", *words, "--kubeconfig", self.node.kubeconfig, "--namespace", silo)
 
+    def time_totals(self, silo: str) -> str:
+        return umbel_notes("agent", "metrics", self.name, "--kubeconfig", self.node.kubeconfig, "--namespace", silo)
+
     def stop_agent(self, silo: str) -> None:
         self.node.kubectl("scale", "deployment", AGENT, "--replicas=0", "-n", silo)
         self.until(lambda: not self._pods(silo, AGENT_PODS), "the agent's end")
@@ -83,9 +86,9 @@ class HubWithPods(Hub):
         self.node.kubectl("create", "secret", "generic", name, "-n", silo, "--from-literal=entries.jsonl=damaged")
         self.node.kubectl("label", "secret", name, "-n", silo, label)
 
-    def set_approval(self, silo: str, approval: str) -> None:
+    def set_policy(self, silo: str, key: str, value: object) -> None:
         self.start_agent(silo)  # Helm refuses to undo another's change of the replicas
-        options = ("--reuse-values", f"--set=site.policy.approval={approval}", "--wait")
+        options = ("--reuse-values", f"--set-json=site.policy.{key}={json.dumps(value)}", "--wait")
         charts.helm("upgrade", "umbel-silo", charts.SILO, "-n", silo, *options, kubeconfig=self.node.kubeconfig)
 
     def runs_client(self, silo: str) -> bool:

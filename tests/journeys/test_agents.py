@@ -22,6 +22,7 @@ from umbel_slurm.processes import PATH
 
 from . import datasets, evaluation, handover
 from .hub_with_agents import CENTER, SERVER_ROOM, HubWithAgents, hub_without_silos
+from .pausing import travel_with_pauses
 from .place import CODE
 from .table import IMAGE, SCRIPTS, SILOS, Journey, Object, through
 from .travel import travel
@@ -105,6 +106,33 @@ def test_with_processes(journey: Journey, hub: HubWithAgents, tmp_path: Path) ->
 def test_with_containers(journey: Journey, server_room: str, hub: HubWithAgents, tmp_path: Path) -> None:
     hub.silos = (*SILOS[:-1], server_room)
     travel(journey, hub, tmp_path)
+
+
+@pytest.mark.timeout(1800)  # it waits for its image
+@pytest.mark.parametrize(
+    ("code", "place"),
+    [
+        ("client", ""),
+        pytest.param("trainer", "", marks=pytest.mark.frameworks),
+        ("script", "server_room"),
+        pytest.param("script", "center", marks=pytest.mark.slurm),
+    ],
+)
+def test_a_fast_silo_pauses(
+    code: str, place: str, request: pytest.FixtureRequest, hub: HubWithAgents, tmp_path: Path
+) -> None:
+    hub.silos = (*SILOS[:-1], request.getfixturevalue(place)) if place else SILOS
+    travel_with_pauses(code, hub, tmp_path)
+
+
+@pytest.mark.slurm
+def test_all_ranks_of_a_fast_silo_pause(center: str, hub: HubWithAgents, tmp_path: Path) -> None:
+    hub.silos = (*SILOS[:-1], center)
+    travel_with_pauses("client", hub, tmp_path, resources={"limits": {"umbel.dev/tasks": 2, "memory": "512Mi"}})
+
+
+def test_the_server_is_killed_during_a_pause(hub: HubWithAgents, tmp_path: Path) -> None:
+    travel_with_pauses("script", hub, tmp_path, disturb=hub.kill_server)
 
 
 @pytest.mark.parametrize("kind", ["script", "analysis"])

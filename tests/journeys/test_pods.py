@@ -22,6 +22,7 @@ from . import datasets, evaluation, handover
 from .cohort import run_study
 from .cohort_in_pods import add_image, check_by_helm, hospital_in_pods
 from .hub_place import person
+from .pausing import travel_with_pauses
 from .place import CODE, Ending, result_in
 from .pods import HubWithPods, installed_hub
 from .table import OFFER, POLICY, SILOS, Journey, Object, through
@@ -59,6 +60,11 @@ def hub(federation: HubWithPods) -> Iterator[HubWithPods]:
 @through("pods")
 def test_in_pods(journey: Journey, hub: HubWithPods, tmp_path: Path) -> None:
     travel(journey, hub, tmp_path)
+
+
+@pytest.mark.usefixtures("four_silos")
+def test_a_fast_silo_has_no_pod_while_it_pauses(hub: HubWithPods, tmp_path: Path) -> None:
+    travel_with_pauses("client", hub, tmp_path)
 
 
 @pytest.mark.usefixtures("four_silos")

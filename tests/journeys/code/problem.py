@@ -1,6 +1,7 @@
 """A straight line through a silo's rows. The sums are exact, so that every build of NumPy gives the same bits."""
 
 import math
+import time
 from pathlib import Path
 
 import numpy as np
@@ -24,9 +25,11 @@ def begin_round(folder, number):
 
 
 def reach(folder, place):
-    """Opens the file by which a test can hold this silo back."""
+    """Opens the file by which a test can hold this silo back, or waits while another one exists."""
     if Path(folder, place).exists():
         Path(folder, place).read_bytes()
+    while Path(folder, f"hold-{place}").exists():
+        time.sleep(0.1)
 
 
 def errors(line, rows):
