@@ -48,6 +48,7 @@ def travel_with_pauses(
             print(hub.story())
             raise
         _check_participation(hub, fast)
+        _check_totals(hub, slow=hub.silos[0], fast=fast)
         copy = hub.folder / fast / f"{hub.name}.safetensors"  # the agent's user may write only there
         copy.parent.mkdir(exist_ok=True)
         hub.ask_agent(fast, "model", hub.name, "-o", str(copy))
@@ -103,8 +104,12 @@ def _check_participation(hub: Hub, silo: str) -> None:
     assert [entry["members"]["full"] for entry in committed] == [len(hub.silos)] * ROUNDS
     _, *evaluations = hub.ask_agent(silo, "metrics", hub.name).splitlines()
     assert [int(line.split()[0]) for line in evaluations] == list(range(1, ROUNDS + 1))
-    totals = hub.time_totals(silo)
-    print(totals)
+
+
+def _check_totals(hub: Hub, *, slow: str, fast: str) -> None:
+    """The slow silo was held back in each training and evaluation, for longer than a client waits before it pauses."""
+    assert re.search(r"in 1 start, trained [1-9].*, evaluated [1-9]", hub.time_totals(slow))
+    totals = hub.time_totals(fast)
     starts = re.search(r"ran .* in (\d+) starts, trained .*, and waited .* in the queue", totals)
     assert starts is not None, totals
     assert int(starts[1]) > len(STEPS)

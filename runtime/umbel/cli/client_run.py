@@ -29,6 +29,7 @@ from umbel.client.ranks.leader import RankLost, leading
 from umbel.client.ranks.local import local_ranks
 from umbel.client.ranks.place import Place
 from umbel.client.reporting import ending
+from umbel.client.reporting.time_totals import Timekeeper
 from umbel.client.work.user_code import UserCode
 from umbel.common import exit_codes, job_states
 from umbel.common.failure import MEMORY, POLICY, Failure
@@ -79,16 +80,19 @@ def run_client(
 ) -> int:
     """Runs the client in a working directory below ``scratch``, and returns its exit code."""
     _read_from_jobs_folder(setup)
+    timekeeper = Timekeeper(Path(setup.state))
     try:
         with workdir.provided(scratch, alone=options.place.size == 1 and not options.token) as own:
             if approved is not None and approved.terms.program:
                 work = _answer(replace(setup, workdir=own), connect, credentials, approved, options)
             else:
-                run = _follow if options.place.rank else partial(_take_part, approved=approved)
+                run = _follow if options.place.rank else partial(_take_part, approved=approved, timekeeper=timekeeper)
                 work = run(replace(setup, workdir=own, algorithm=algorithm), connect, credentials, options)
+            if options.reports and not options.place.rank:  # only an agent shows the totals
+                work = _keeping_time(work, timekeeper)
             return asyncio.run(_saying_why(work, setup, connect, options))
     except Paused:
-        ending.say_paused(options.reports)
+        ending.say_paused(options.reports, Path(setup.state), options.token[1] if options.token else "")
         return exit_codes.PAUSED
     except DiskFault as error:
         click.echo(f"umbel: {error}", err=True)
@@ -115,6 +119,11 @@ def _read_from_jobs_folder(setup: ClientSetup) -> None:
         folder.mkdir(exist_ok=True)
     if folder:
         os.environ.setdefault(workdir.SOURCE, str(folder))
+
+
+async def _keeping_time(work: Awaitable[int], timekeeper: Timekeeper) -> int:
+    async with timekeeper.running():
+        return await work
 
 
 async def _saying_why(work: Awaitable[int], setup: ClientSetup, connect: Connect, options: ClientOptions) -> int:
@@ -152,6 +161,7 @@ async def _take_part(
     credentials: Credentials | None,
     options: ClientOptions,
     approved: PrivacyFile | None,
+    timekeeper: Timekeeper,
 ) -> int:
     member: TrainingMember | None = None
 
@@ -191,7 +201,7 @@ async def _take_part(
             return await member.run(), code.job_uid
 
         if options.place.size == options.local_ranks == 1:
-            code = UserCode(Process(setup), state, shares_exceptions=setup.shares_exceptions)
+            code = UserCode(Process(setup), state, shares_exceptions=setup.shares_exceptions, timekeeper=timekeeper)
             outcome, uid = await work(code)
         else:
             shared = _shared(credentials)
@@ -200,7 +210,7 @@ async def _take_part(
             else:
                 ranks = leading(setup, options.place, shared, options.rank_host)
             async with ranks as leader:
-                code = UserCode(leader, state, shares_exceptions=setup.shares_exceptions)
+                code = UserCode(leader, state, shares_exceptions=setup.shares_exceptions, timekeeper=timekeeper)
                 outcome, uid = await leader.guard(work(code))
         ending.say_ended(outcome, state, uid, options.reports)
 

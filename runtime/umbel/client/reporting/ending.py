@@ -18,13 +18,14 @@ from safetensors import SafetensorError, safe_open
 
 from umbel.client.reporting import sent_rounds
 from umbel.client.reporting.notices import failing
+from umbel.common import pausing
 from umbel.common.files import replace
-from umbel.common.pausing import PAUSED_KEY
 
 log = logging.getLogger("umbel.client")
 
 MESSAGE = Path("/dev/termination-log")  # Kubernetes' terminationMessagePath
 MARK = Path("/tmp/umbel-ended")  # in the pod's own emptyDir, which is kept until the pod is removed
+PAUSED_MESSAGE = json.dumps({pausing.PAUSED_KEY: True})
 
 
 def final_job(state: Path) -> str | None:
@@ -63,12 +64,19 @@ def say_ended(outcome: str, state: Path, job: str, reports: Iterable[Path]) -> N
             log.warning("%s cannot be written: %s", path, error.strerror)
 
 
-def say_paused(reports: Iterable[Path]) -> None:
-    """Tells a pod's agent of a pause, and keeps a restarted container from connecting. Elsewhere the exit code does."""
+def say_paused(reports: Iterable[Path], state: Path, token: str) -> None:
+    """Tells the agent of a pause, and keeps a pod's restarted container from connecting.
+
+    Args:
+        token: The token of this start outside a pod. It is stored, because Slurm forgets a job's exit code.
+    """
     log.info("idle for policy.pauseAfterSeconds; pausing until the job has work for this silo")
     for path in {MARK, MESSAGE}.intersection(reports):
         with contextlib.suppress(OSError):
-            _write(path, json.dumps({PAUSED_KEY: True}))
+            _write(path, PAUSED_MESSAGE)
+    if token:
+        with contextlib.suppress(OSError):
+            _write(state / pausing.FILE, token)
 
 
 def say_too_small(advised: Mapping[str, str]) -> None:
@@ -79,7 +87,15 @@ def say_too_small(advised: Mapping[str, str]) -> None:
 
 async def wait_to_be_stopped() -> None:
     log.info("this silo's part has ended or is paused; waiting to be stopped")
+    _repeat_pause()
     await asyncio.Event().wait()
+
+
+def _repeat_pause() -> None:
+    """A pod's status shows only the latest end of its container, so each container of a paused pod says it again."""
+    with contextlib.suppress(OSError):
+        if MARK.read_bytes() == PAUSED_MESSAGE.encode():
+            _write(MESSAGE, PAUSED_MESSAGE)
 
 
 def _write(path: Path, message: str) -> None:

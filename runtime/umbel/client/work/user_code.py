@@ -18,6 +18,7 @@ from umbel.client.ranks.leader import Leader
 from umbel.client.reporting import notices
 from umbel.client.reporting.ending import final_round
 from umbel.client.reporting.notices import Notices
+from umbel.client.reporting.time_totals import Timekeeper
 from umbel.client.storage.tensor_files import remove_unfinished
 from umbel.common.failure import Failure
 from umbel.privacy.noise import Noise
@@ -43,7 +44,14 @@ class UserCode:
     All methods except `perform` raise CodeFault if the user's code cannot take part.
     """
 
-    def __init__(self, process: Process | Leader, state: Path, *, shares_exceptions: bool = False) -> None:
+    def __init__(
+        self,
+        process: Process | Leader,
+        state: Path,
+        *,
+        shares_exceptions: bool = False,
+        timekeeper: Timekeeper | None = None,
+    ) -> None:
         self.job_uid = ""
         self.examples = 0
         self.max_abs = 0.0
@@ -57,6 +65,7 @@ class UserCode:
         self._process = process
         self._state = state
         self._shares_exceptions = shares_exceptions
+        self._timekeeper = timekeeper or Timekeeper(state)
         self._calls = 0
         self._imported = False
         self._transfer: Transfer | None = None
@@ -131,7 +140,8 @@ class UserCode:
         stores_later = self.transfer.length > FRAME_BYTES  # a shorter upload would only wait for it
         message = {"ask": "perform", "call": call, "assignment": request.to_message(), "stores_later": stores_later}
         try:
-            result = to_result(await self._process.ask(message))
+            with self._timekeeper.measuring("trained" if running.task.phase == pb.TRAIN else "evaluated"):
+                result = to_result(await self._process.ask(message))
             self._process.finished_one()
         except asyncio.CancelledError:  # the call goes on
             self._watching = asyncio.create_task(self._end_if_hung(running))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -10,12 +11,17 @@ import pytest
 from unit.operator.agent.bench import FINAL, Machine, Queue
 from unit.operator.agent.silo import RUNNING, UNASKED, World, client, ended, pod, site_file
 
+from umbel.client.reporting import ending
 from umbel_operator.agent.backends.process.launcher import ProcessState
 from umbel_operator.agent.backends.process.process_client import SignalProcess
 from umbel_operator.agent.decisions import client_variables
+from umbel_operator.agent.decisions.lifecycle import says_paused
 from umbel_operator.agent.loop import heartbeat
 from umbel_operator.agent.loop.metrics import client_state
 from umbel_operator.agent.settings.site import SiteError
+from umbel_operator.agent.storage import directory
+from umbel_operator.agent.storage.directory import StateDirectory
+from umbel_operator.agent.values.client_records import Owner
 from umbel_operator.hub.planning import agent_reports
 
 POLICY = {"images": ["*"], "requireDigest": False, **UNASKED, "pauseAfterSeconds": 600}
@@ -249,6 +255,27 @@ def test_an_evicted_pod_that_has_paused_does_not_stop_its_successor(tmp_path: Pa
     pods.pods.append(evicted)
     pods.settle()
     assert (pods.replicas, pods.said("Ready")) == (1, ("True", "Running"))
+
+
+def test_the_agent_reads_the_marks_that_a_pausing_client_leaves(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(ending, "MARK", tmp_path / "mark")
+    monkeypatch.setattr(ending, "MESSAGE", tmp_path / "message")
+    state = StateDirectory(tmp_path)
+    owner = Owner.of(client())
+    folder = state.folder(owner)
+    folder.parent.mkdir()
+    directory.make(folder, owner, b"key")
+    ending.say_paused([ending.MARK, ending.MESSAGE, folder / directory.REPORT], folder / directory.STATE, "token-1")
+    (content,) = state.all()
+    assert (content.paused_start, content.report) == ("token-1", None)
+    assert says_paused(ending.MESSAGE.read_text())
+
+    ending.MESSAGE.write_text("")  # as in the pod's next container
+    with pytest.raises(TimeoutError):
+        asyncio.run(asyncio.wait_for(ending.wait_to_be_stopped(), 0.01))
+    assert says_paused(ending.MESSAGE.read_text())
 
 
 def test_only_the_setting_adds_the_variable_and_tells_the_hub() -> None:
