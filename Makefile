@@ -247,6 +247,7 @@ bench: .venv/.frameworks  ## measure speed and memory; see docs/reference/perfor
 	$(PY) benchmarks/devices.py --restart
 	$(PY) benchmarks/virtual.py
 	$(PY) benchmarks/weeks.py
+	$(PY) benchmarks/queues.py
 	$(PY) benchmarks/overheads.py
 	$(PY) benchmarks/analytics.py
 	$(PY) benchmarks/masks.py

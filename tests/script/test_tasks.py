@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from umbel.client.storage.checkpoints import repeats_epoch
+from umbel.common.pausing import PAUSE_VARIABLE
 from umbel.sdk.api import Done
 
 from .script_client import Alone, Steps
@@ -80,3 +83,18 @@ def test_a_server_that_goes_back_a_round_gets_that_round_again(silos: Any) -> No
     silo.model, silo.state, silo.round, silo.published = earlier
     silo.train()
     assert silo.model.tolist() == second
+
+
+@pytest.mark.parametrize(("loop", "repeats"), [("script.steps([0, 1])", False), ("[0, 1]", True)])
+def test_a_client_that_may_pause_notes_whether_a_restart_repeats_the_epoch(
+    study: Study, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, loop: str, repeats: bool
+) -> None:
+    monkeypatch.setenv(PAUSE_VARIABLE, "600")
+    (study.folder / "counting.py").write_text(
+        "import numpy\nfrom umbel import script\nmodel = {'w': numpy.zeros(3)}\n"
+        f"for _ in script.rounds(range(2), model, examples=9):\n    for _ in {loop}:\n        model['w'] += 1\n"
+    )
+    silo = Alone(study, tmp_path / "state", script="counting.py")
+    with contextlib.closing(silo.client):
+        silo.train()
+    assert repeats_epoch(tmp_path / "state") is repeats
