@@ -57,7 +57,7 @@ def estimate_concordance(times: Floats, events: Floats, risks: Floats, minus: Fl
     independent_rows = min(np.count_nonzero(outliving), np.count_nonzero(outlived))
     if independent_rows > 1:
         index = float(concordant.sum() / comparable.sum())
-        correction = independent_rows / (independent_rows - 1)
+        correction = float(independent_rows / (independent_rows - 1))
     else:  # One row is in every pair, and cannot deviate from its own index. Its deviation from chance is cautious.
         index = 0.5 if minus is None else 0.0
         correction = 1.0

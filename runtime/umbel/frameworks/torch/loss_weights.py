@@ -53,4 +53,4 @@ def compare_with_checkpoint(own: Mapping[str, torch.Tensor], received: Mapping[s
 
 
 def _are_close(own: torch.Tensor, received: torch.Tensor) -> bool:
-    return own.shape == received.shape and torch.allclose(own, received.to(own), rtol=TOLERANCE)
+    return own.shape == received.shape and bool(torch.allclose(own, received.to(own), rtol=TOLERANCE))
