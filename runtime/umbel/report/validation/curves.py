@@ -12,13 +12,17 @@ from typing import NamedTuple
 
 from umbel.report.charts import nice_ticks
 from umbel.report.records import SiloResults
+from umbel.report.validation.calibration_curve import RiskGroup, fit_curve, merge_groups
 from umbel.report.validation.estimates import VALUE, Estimate
 from umbel.report.validation.plot import Figure, Plot, PlotAxis, Point
 from umbel.sdk.metric_kinds.intervals import Z, wilson
+from umbel.sdk.metric_kinds.score_groups import CUTOFFS
 
 UNIT_TICKS = nice_ticks(0, 1)
 DIAGONAL = [(0.0, 0.0), (1.0, 1.0)]
 RATES = ("sensitivity", "specificity", "ppv", "npv")
+RULE_BAR_WIDTH = 0.05
+VISIBLE_BENEFIT = 0.02  # as a share of the highest possible net benefit
 
 
 class Threshold(NamedTuple):
@@ -61,6 +65,11 @@ class ScoreGroups(NamedTuple):
     @property
     def prevalence(self) -> float:
         return sum(self.positives) / (sum(self.positives) + sum(self.negatives))
+
+    @property
+    def is_rule(self) -> bool:
+        """Whether the scores are only 0 and 1, so that the same examples are positive at every threshold."""
+        return bool(self.cutoffs) and [round(risk, 4) for risk in self.risks] == [1, 0]
 
     def thresholds(self) -> list[Threshold]:
         """Returns the cutoffs between two groups, in ascending order."""
@@ -114,20 +123,30 @@ def _draw_roc(metrics: Sequence[ScoreGroups]) -> Figure:
     return plot.finish(name="roc", title="ROC curve", caption=caption, points=rows)
 
 
+def _to_point(group: RiskGroup) -> Point:
+    return Point(group.risk, *_proportion(group.positives, group.examples))
+
+
 def _draw_calibration(metrics: dict[int, ScoreGroups]) -> Figure:
     rows: list[Sequence[object]] = [("metric", "examples", "predicted", "observed", "low", "high")]
-    series: dict[int, list[Point]] = {number: [] for number in metrics}
+    series = {}
+    only_rules = all(groups.is_rule for groups in metrics.values())
     for number, groups in metrics.items():
-        for risk, negatives, positives in sorted(zip(groups.risks, groups.negatives, groups.positives, strict=True)):
-            point = Point(risk, *_proportion(positives, negatives + positives))
-            series[number].append(point)
-            rows.append((groups.name, negatives + positives, *point))
-    ticks = nice_ticks(0, max(max(point) for points in series.values() for point in points))
+        ascending = list(map(RiskGroup, groups.risks, groups.negatives, groups.positives))[::-1]
+        rows += ((groups.name, group.examples, *_to_point(group)) for group in ascending)
+        if only_rules or not groups.is_rule:  # a rule predicts no risks, and its 1 would stretch the axes
+            points = [_to_point(group) for group in merge_groups(ascending)]
+            series[number] = points, fit_curve(ascending, start=points[0].x, end=points[-1].x)
+    ticks = nice_ticks(0, max(max(point) for points, _ in series.values() for point in points))
     plot = Plot(PlotAxis("Predicted risk", ticks), PlotAxis("Observed proportion", ticks))
-    for number, points in series.items():
-        plot.add_series(number, metrics[number].name, points, error_bars=True)
+    for number, (points, curve) in series.items():
+        plot.add_fit(number, metrics[number].name, points, curve)
     plot.add_reference("Perfect calibration", DIAGONAL)
-    caption = "Each point is a score group, with the 95% interval of its observed proportion."
+    caption = (
+        "Points are score groups, merged into at most ten, with the 95% intervals of their observed proportions. "
+        "Curves are logistic regressions on the logit of the risk, fitted to the groups before merging, with a "
+        "restricted cubic spline if there are at least six."
+    )
     return plot.finish(name="calibration", title="Calibration plot", caption=caption, points=rows)
 
 
@@ -135,10 +154,25 @@ def _treat_all(prevalence: float, cutoff: float) -> float:
     return prevalence - (1 - prevalence) * cutoff / (1 - cutoff)
 
 
+def _list_net_benefits(groups: ScoreGroups) -> list[Point]:
+    thresholds = groups.thresholds()
+    if groups.is_rule:
+        thresholds = [thresholds[0]._replace(cutoff=cutoff) for cutoff in CUTOFFS[1:].tolist()]
+    return [threshold.net_benefit() for threshold in thresholds]
+
+
+def _find_axis_end(points: Sequence[Point], prevalence: float) -> float:
+    """Returns the highest threshold at which a metric has a visible benefit, or at least some room for Treat all."""
+    beneficial = (point.x for point in points if point.y > VISIBLE_BENEFIT * prevalence)
+    return max(points[0].x, *beneficial, min(1, 2 * prevalence))
+
+
 def _draw_decision_curve(metrics: dict[int, ScoreGroups]) -> Figure:
-    series = {number: [cut.net_benefit() for cut in groups.thresholds()] for number, groups in metrics.items()}
     prevalences = {groups.prevalence: groups.name for groups in metrics.values()}
-    x_ticks = nice_ticks(0, max(points[-1].x for points in series.values()))
+    series = {number: _list_net_benefits(groups) for number, groups in metrics.items()}
+    x_ticks = nice_ticks(
+        0, max(_find_axis_end(series[number], groups.prevalence) for number, groups in metrics.items())
+    )
     y_ticks = nice_ticks(-0.1 * max(prevalences), 1.05 * max(prevalences), wanted=8)
     plot = Plot(PlotAxis("Threshold probability", x_ticks), PlotAxis("Net benefit", y_ticks))
     rows: list[Sequence[object]] = [("metric", "threshold", "net_benefit", "low", "high", "treat_all")]
@@ -151,26 +185,41 @@ def _draw_decision_curve(metrics: dict[int, ScoreGroups]) -> Figure:
         plot.add_reference(label, [(cutoff, _treat_all(prevalence, cutoff)) for cutoff in cutoffs])
     plot.add_reference("Treat none", [(0, 0), (1, 0)], css="axis")
     caption = "Net benefit at the cutoffs between score groups, with 95% intervals. It is not extrapolated beyond them."
+    if any(groups.is_rule for groups in metrics.values()):
+        caption += " A yes-or-no rule treats the same examples at every threshold."
     return plot.finish(name="decision-curve", title="Decision curve", caption=caption, points=rows)
 
 
+def _place_bars(groups: ScoreGroups) -> list[tuple[float, float]]:
+    """Returns the ends of each group's bar. The outermost groups are open, so their bars center on their mean risk."""
+    if groups.is_rule:
+        return [(1 - RULE_BAR_WIDTH, 1), (0, RULE_BAR_WIDTH)]
+    inner = groups.cutoffs[:-1]
+    # A rounded mean can equal its cutoff, so each bar spans at least one step.
+    top = max(2 * groups.risks[0] - inner[0], float(CUTOFFS[inner[0] < CUTOFFS].min(initial=1)))
+    bottom = min(2 * groups.risks[-1] - inner[-1], float(CUTOFFS[inner[-1] > CUTOFFS].max()))
+    return list(zip([*inner, max(0, bottom)], [min(1, top), *inner], strict=True))
+
+
 def _draw_risks(groups: ScoreGroups) -> Figure:
-    spans = list(zip(groups.cutoffs, [1.0, *groups.cutoffs], strict=False))
+    bars = _place_bars(groups)
 
     def make_bars(counts: Sequence[int], sign: int) -> list[tuple[float, float, float]]:
         shares = (sign * count / sum(counts) for count in counts)
-        return [(low, high, share / (high - low)) for (low, high), share in zip(spans, shares, strict=True)]
+        return [(low, high, share / (high - low)) for (low, high), share in zip(bars, shares, strict=True)]
 
     events, others = make_bars(groups.positives, 1), make_bars(groups.negatives, -1)
     heights = [height for _, _, height in events + others]
     density = PlotAxis("Density", nice_ticks(min(heights), max(heights), wanted=8), is_mirrored=True)
-    plot = Plot(PlotAxis("Predicted risk", nice_ticks(0, min(1, 2 * groups.risks[0]))), density)
+    plot = Plot(PlotAxis("Predicted risk", nice_ticks(0, bars[0][1])), density)
     plot.add_bars(3, f"With the outcome, above (n = {sum(groups.positives):,})", events)
     plot.add_bars(2, f"Without the outcome, below (n = {sum(groups.negatives):,})", others)
+    spans = zip(groups.cutoffs, [1.0, *groups.cutoffs], strict=False)
     rows = sorted((*span, *counts) for span, *counts in zip(spans, groups.positives, groups.negatives, strict=True))
     return plot.finish(
         name=f"risks-{groups.name}",
         title=f"Risk distribution: {groups.name}",
-        caption="Each bar is a score group. Its area is the share of that outcome's examples in the group.",
+        caption="Each bar is a score group. Its area is the share of that outcome's examples in the group. The "
+        "outermost bars are centered on their mean risk, and their examples may lie farther out.",
         points=[("risk_from", "risk_to", "positives", "negatives"), *rows],
     )

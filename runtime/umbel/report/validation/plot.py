@@ -14,6 +14,8 @@ LEFT = 64
 TOP = 10
 SIDE = 400
 LEGEND_LINE = 18
+MIN_BAR_HEIGHT = 2
+MAX_DOTS = 25  # on one line
 DASHES = ("none", "7 3", "2 2", "9 3 2 3")  # so that the series differ in print without color
 
 Table = Sequence[Sequence[object]]  # a header, and rows of strings and numbers
@@ -77,28 +79,46 @@ class Plot:
         self._content.insert(0, f'<polyline {style} points="{self._format(points)}"/>')
         self._add_key(label, style)
 
-    def add_series(self, number: int, label: str, points: Sequence[Point], *, error_bars: bool = False) -> None:
-        """Draws a line through the points, with their intervals as a band or as bars."""
-        css = color(number)
-        if error_bars or len(points) == 1:
-            for x, _, low, high in points:
-                self._content.append(line(self._x(x), self._y(low), self._x(x), self._y(high), f"mark {css}"))
+    def add_series(self, number: int, label: str, points: Sequence[Point]) -> None:
+        """Draws a line through the points, with their intervals as a band. Too many dots would hide the line."""
+        if len(points) == 1:
+            self._add_error_bars(number, points)
         else:
             outline = [(point.x, point.high) for point in points] + [(point.x, point.low) for point in points[::-1]]
-            self._content.append(f'<polygon class="band {css}" points="{self._format(outline)}"/>')
-        style = f'class="line {css}" stroke-dasharray="{DASHES[number % len(DASHES)]}"'
-        self._content.append(f'<polyline {style} points="{self._format([point[:2] for point in points])}"/>')
-        for x, y, _, _ in points:
-            center = f'cx="{self._x(x):.1f}" cy="{self._y(y):.1f}"'
-            self._content.append(f'<circle class="{css}" fill="currentColor" {center} r="2.5"/>')
+            self._content.append(f'<polygon class="band {color(number)}" points="{self._format(outline)}"/>')
+        self._add_line(number, label, [point[:2] for point in points])
+        if len(points) <= MAX_DOTS:
+            self._add_dots(number, points)
+
+    def add_fit(self, number: int, label: str, points: Sequence[Point], curve: Sequence[tuple[float, float]]) -> None:
+        """Draws separate points with their intervals, and a curve that is fitted to them."""
+        self._add_error_bars(number, points)
+        self._add_line(number, label, curve)
+        self._add_dots(number, points)
+
+    def _add_line(self, number: int, label: str, points: Sequence[tuple[float, float]]) -> None:
+        style = f'class="line {color(number)}" stroke-dasharray="{DASHES[number % len(DASHES)]}"'
+        self._content.append(f'<polyline {style} points="{self._format(points)}"/>')
         self._add_key(label, style)
 
+    def _add_error_bars(self, number: int, points: Sequence[Point]) -> None:
+        for x, _, low, high in points:
+            self._content.append(line(self._x(x), self._y(low), self._x(x), self._y(high), f"mark {color(number)}"))
+
+    def _add_dots(self, number: int, points: Sequence[Point]) -> None:
+        for x, y, _, _ in points:
+            center = f'cx="{self._x(x):.1f}" cy="{self._y(y):.1f}"'
+            self._content.append(f'<circle class="{color(number)}" fill="currentColor" {center} r="2.5"/>')
+
     def add_bars(self, number: int, label: str, bars: Sequence[tuple[float, float, float]]) -> None:
-        """Draws bars from zero, each given by its left end, its right end and its height."""
+        """Draws bars from zero, each given by its left end, its right end and its height. None is too flat to see."""
         css = color(number)
         for start, end, height in bars:
-            left, (top, bottom) = self._x(start), sorted((self._y(0), self._y(height)))
-            self._content.append(box(left, top, self._x(end) - left, bottom - top, css=f"bin {css}", tip=label))
+            if height:
+                left = self._x(start)
+                pixels = max(MIN_BAR_HEIGHT, abs(self._y(height) - self._y(0)))
+                top = self._y(0) - pixels if height > 0 else self._y(0)
+                self._content.append(box(left, top, self._x(end) - left, pixels, css=f"bin {css}", tip=label))
         self._add_key(label, f'class="line {css}"')
 
     def finish(self, *, name: str, title: str, caption: str, points: Table) -> Figure:
