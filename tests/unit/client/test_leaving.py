@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 import signal
 import subprocess
@@ -15,6 +16,7 @@ import pytest
 
 from umbel import Update
 from umbel.cli.stopping import until_stopped
+from umbel.client.reporting.first_task import FirstTask
 from umbel.common import exit_codes
 from umbel.wire import umbel_pb2 as pb
 
@@ -131,7 +133,69 @@ async def test_leaving_without_a_task_ends_at_once(server, tmp_path):
     await asyncio.gather(running, return_exceptions=True)
 
 
+class Failing(Waiting):
+    """Like code whose data loader has lost its workers to the scheduler's signal."""
+
+    def fit(self, parameters, ctx):
+        super().fit(parameters, ctx)
+        raise RuntimeError("a worker was killed")
+
+
+async def test_a_failure_while_leaving_is_not_reported(server, tmp_path):
+    async with training(Failing(), server, tmp_path) as (leaving, session):
+        await leaving.leave(LONG)
+        while not session.silent:
+            assert (await session.heard()).WhichOneof("kind") != "decline"
+
+
+# ---- the record of the first task
+
+
+@pytest.mark.parametrize(("listens", "is_unfinished"), [(True, False), (False, True)])
+async def test_the_first_task_is_recorded_until_an_update_is_accepted(
+    server, tmp_path, monkeypatch, listens, is_unfinished
+):
+    monkeypatch.setenv("SLURM_JOB_ID", "17")
+    record = tmp_path / "first-task.json"
+    async with training(Waiting(listens), server, tmp_path) as (leaving, _):
+        assert json.loads(record.read_text())["job"] == "17"
+        await leaving.leave(LONG if listens else 0.01)
+    assert record.exists() == is_unfinished
+
+
+def test_loading_the_data_is_not_waiting(tmp_path, monkeypatch):
+    monkeypatch.setenv("SLURM_JOB_ID", "17")
+    times = iter([100.0, 105.0, 705.0, 707.0])  # the start, the loading's start and end, and the task
+    first_task = FirstTask(tmp_path, lambda: next(times))
+    with first_task.preparing():
+        pass
+    first_task.note_task()
+    first_task.note_task()
+    assert json.loads((tmp_path / "first-task.json").read_text()) == {"job": "17", "waitedSeconds": 7.0}
+
+
 # ---- signals
+
+IN_BATCH_JOB = """
+import multiprocessing, os, signal, subprocess, time
+from umbel.client.environment import scheduler
+
+scheduler.survive_term()
+os.kill(os.getpid(), signal.SIGTERM)
+forked = multiprocessing.get_context("fork").Process(target=time.sleep, args=(600,))
+forked.start()
+forked.terminate()
+forked.join()
+program = subprocess.Popen(["sleep", "600"])
+program.terminate()
+print(forked.exitcode, program.wait())
+"""
+
+
+def test_the_users_process_survives_term_in_a_batch_job_and_can_still_end_its_children():
+    environment = {**os.environ, "SLURM_JOB_ID": "17"}
+    output = subprocess.check_output([sys.executable, "-c", IN_BATCH_JOB], env=environment, text=True, timeout=LONG)
+    assert output == "-15 -15\n"
 
 
 async def stopped_by(number, leave=None):

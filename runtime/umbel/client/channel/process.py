@@ -22,6 +22,7 @@ from typing import Any
 from umbel.client.channel.control import Control
 from umbel.client.channel.memory import Shared
 from umbel.client.channel.requests import ClientSetup, Message
+from umbel.client.environment import scheduler
 from umbel.client.reporting import notices
 from umbel.common.failure import CODE, KILLED, MEMORY, Failure
 from umbel.common.processes import forks
@@ -58,11 +59,6 @@ class Died(ProcessError):
     """The user's process ended before it answered. The text says how it ended."""
 
 
-# Before a batch scheduler ends a job, it signals every process of the job's group. The user's code learns of this from
-# its context instead. So under a scheduler it gets a group of its own, which the scheduler ends with the job. At a
-# terminal it stays in this group, because only one group can read there.
-SCHEDULERS = ("SLURM_JOB_ID", "PBS_JOBID", "LSB_JOBID", "SGE_TASK_ID", "_CONDOR_SLOT")
-
 Start = Callable[[ClientSetup, socket.socket, Shared], Awaitable[StartedProcess]]
 
 
@@ -74,7 +70,8 @@ async def start(setup: ClientSetup, connection: socket.socket, shared: Shared) -
         (setup.silo, ",".join(map(str, descriptors))),
         {**os.environ, **FIXED_HASHES} if setup.answers_questions else with_hash_seed(os.environ),
         descriptors=descriptors,
-        own_group=any(name in os.environ for name in SCHEDULERS) and not os.isatty(0),
+        # A scheduler's signals to the job's group then miss the user's code. At a terminal, only one group can read.
+        own_group=scheduler.is_batch_job() and not os.isatty(0),
     )
     # A fork would have the hash seed of the fork server.
     return await start_process(command, None if setup.answers_questions else forks.for_user_code())

@@ -17,6 +17,7 @@ from umbel.client.privacy.protection import Protection
 from umbel.client.protocol.current_link import Link
 from umbel.client.protocol.messages import PROTOCOL_VERSIONS, TRAINING_FEATURES, declare, layout, stored
 from umbel.client.reporting import own_metrics
+from umbel.client.reporting.first_task import FirstTask
 from umbel.client.reporting.progress import RoundProgress
 from umbel.client.storage.data_history import DataHistory
 from umbel.client.storage.model_record import store_record
@@ -73,6 +74,7 @@ class TrainingMember(Member):
         self._weight = weight
         self._pooled_round = -1  # the last one that was noted
         self._progress = RoundProgress()
+        self._first_task = FirstTask(code.folders[0])
         self._guard = guard
         self._debiting: asyncio.Task[None] | None = None
         self._tasks = TaskRunner(
@@ -90,7 +92,8 @@ class TrainingMember(Member):
 
     async def _begin(self) -> None:
         allocator.keep_freed()  # for the frames of transfers
-        await self._code.begin()
+        with self._first_task.preparing():
+            await self._code.begin()
 
     def _session_ended(self) -> None:
         self._stop_pause_timer()
@@ -145,6 +148,7 @@ class TrainingMember(Member):
                 self._note_pooled(message.task.committed)
                 self._progress.note_task(message.task)
                 self._data.note_task(self._code.job_uid, message.task.round, self._code.examples)
+                self._first_task.note_task()
                 self._tasks.begin(message.task)
                 if self._pause_timer is not None:
                     self._pause_timer.restart(link)
@@ -174,7 +178,8 @@ class TrainingMember(Member):
             welcome.weight = weight  # the server could not know it yet, and pooled statistics depend on it
         reconnected = self._code.joined
         if not reconnected:
-            await self._join(link, welcome)
+            with self._first_task.preparing():
+                await self._join(link, welcome)
         self._require_same_job(welcome)
         self._protection.baselines.join(welcome, self._data.at_start)
         self._tasks.check_epoch(welcome.epoch)

@@ -19,6 +19,7 @@ from typing import Any
 import numpy as np
 
 from umbel import script
+from umbel.client.environment import scheduler
 from umbel.client.environment.gpu_sharing import release_cache
 from umbel.client.environment.user_process import StartedBy, prepared
 from umbel.client.scripts.start import ScriptStart, SharedModel
@@ -41,6 +42,7 @@ ENDING_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 
 def main() -> int:
     lifeline.hold()
+    scheduler.survive_term()
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(line_buffering=True)  # a script that is killed would lose its last lines
     descriptor = int(sys.argv[1])
@@ -109,11 +111,14 @@ def _record_signals() -> Callable[[], str]:
     signal.set_wakeup_fd(writer, warn_on_full_buffer=False)
     os.register_at_fork(after_in_child=lambda: signal.set_wakeup_fd(-1))
 
+    def is_ignored(number: int) -> bool:
+        return signal.getsignal(number) is scheduler.ignore
+
     def received() -> str:
         numbers = b""
         with contextlib.suppress(BlockingIOError):
             numbers = os.read(reader, 2**20)
-        return next((ending.name for ending in ENDING_SIGNALS if ending in numbers), "")
+        return next((ending.name for ending in ENDING_SIGNALS if ending in numbers and not is_ignored(ending)), "")
 
     return received
 

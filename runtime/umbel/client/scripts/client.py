@@ -20,6 +20,7 @@ from urllib.parse import urlsplit
 import numpy as np
 
 from umbel.client.environment.user_process import StartedBy, UserProcess
+from umbel.client.reporting import first_task
 from umbel.client.scripts.process import ScriptProcess
 from umbel.client.scripts.start import ScriptStart, SharedModel
 from umbel.client.storage import checkpoints
@@ -356,6 +357,8 @@ class ScriptClient(Client):
             raise _TrialRestart(folder)
         committed = checkpoints.referred_to(ctx.state[checkpoints.REFERENCE], self._checkpoint_folder(ctx)).folder
         if ctx.rank == 0 and folder != committed:
+            if ctx.state_dir and checkpoints.successor_of(committed, ctx.round) is None:
+                first_task.note_progress(ctx.state_dir)
             with contextlib.suppress(OSError):  # the committed checkpoint is enough for a restart
                 checkpoints.set_successor(committed, folder, ctx.round)
 

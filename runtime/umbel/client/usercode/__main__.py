@@ -11,6 +11,7 @@ import os
 import socket
 import sys
 
+from umbel.client.environment import scheduler
 from umbel.common import exit_codes
 from umbel.common.imports import without_collection
 from umbel.common.processes import lifeline
@@ -37,6 +38,7 @@ def show_logs() -> None:
 
 def main() -> int:
     lifeline.hold()
+    scheduler.survive_term()
     connection, *shared = (int(number) for number in sys.argv.pop().split(","))
     for descriptor in (connection, *shared):
         os.set_inheritable(descriptor, False)

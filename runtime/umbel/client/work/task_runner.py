@@ -24,6 +24,7 @@ from umbel.client.protocol import reuse
 from umbel.client.protocol.current_link import CurrentLink
 from umbel.client.protocol.messages import declare
 from umbel.client.protocol.running_task import Reply, RunningTask, TaskWork
+from umbel.client.reporting import first_task
 from umbel.client.work.deadline_reports import LATE_SECONDS, DeadlineReports
 from umbel.client.work.task_transfers import TaskTransfers
 from umbel.client.work.user_code import UserCode
@@ -55,7 +56,7 @@ class TaskRunner:
         self._link = link
         self._guard = guard
         self._reports = DeadlineReports(code)
-        self.transfers = TaskTransfers(code, link, backoff, protection.aggregation, self._reports.note_accepted)
+        self.transfers = TaskTransfers(code, link, backoff, protection.aggregation, self._note_accepted)
         self._running: RunningTask | None = None  # the last task, for as long as its work may be of use
         self._answering: asyncio.Task[None] | None = None  # runs `_answer` for it
         self._timers: list[asyncio.TimerHandle] = []
@@ -284,7 +285,12 @@ class TaskRunner:
                         asked_at=loop.time(), due_at=running.deadline, round_seconds=self._round_seconds
                     )
                 await self._make_reply(running)
+            if self._leaving and isinstance(running.reply, pb.Decline) and running.reply.reason == pb.DECLINE_ERROR:
+                # The signal may have killed the code's processes. The task stays open for the silo's next client.
+                log.warning("round %d: the failure is not reported, because the client is ending", running.task.round)
+                return
             await self.transfers.send(running)
+            self._note_progress()
             if not running.closed:
                 self._protection.note_answered(running)
             if running.not_eligible and (self._recovering is None or self._recovering.done()):
@@ -338,7 +344,17 @@ class TaskRunner:
         running.work.was_stopped = running.work.stopping
         return result
 
+    def _note_accepted(self, running: RunningTask) -> None:
+        self._reports.note_accepted(running)
+        first_task.note_progress(self._code.folders[0])
+
+    def _note_progress(self) -> None:
+        """Notes that a task has ended before the client was told to, so a time limit was not in its way."""
+        if not self._leaving:
+            first_task.note_progress(self._code.folders[0])
+
     def _call_ended(self, call: asyncio.Task[Reply]) -> None:
+        self._note_progress()
         self._set_timers()
         error = None if call.cancelled() else call.exception()
         if isinstance(error, CodeFault):  # also if no task waits for the call

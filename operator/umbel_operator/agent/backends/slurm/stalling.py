@@ -13,7 +13,9 @@ from umbel_operator.agent.values.client_records import ClientStart
 
 TOO_SHORT = "TimeLimitTooShort"
 MAX_STALLED = 2
-START_SHARE = 0.05  # a client that was idle for at most this share of the limit had its task from the start
+# A client had its task from the start if it was idle for at most this share of the limit, or only while it connected.
+START_SHARE = 0.05
+CONNECT_SECONDS = 10.0
 
 
 def count_stalled(start: ClientStart, reason: str, first_task: str, slurm: SlurmSettings) -> int:
@@ -26,8 +28,8 @@ def count_stalled(start: ClientStart, reason: str, first_task: str, slurm: Slurm
     waited = seconds_waited(first_task, start.job)
     if waited is None:
         return 0
-    had_whole_limit = reason in ("TimeLimit", STOPPED) and waited <= START_SHARE * slurm.time_limit_seconds
-    return start.stalled + had_whole_limit
+    from_start = waited <= max(START_SHARE * slurm.time_limit_seconds, CONNECT_SECONDS)
+    return start.stalled + 1 if from_start and reason in ("TimeLimit", STOPPED) else start.stalled
 
 
 def describe(slurm: SlurmSettings) -> str:
