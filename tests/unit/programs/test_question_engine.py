@@ -131,3 +131,30 @@ def test_an_unknown_question_is_a_failure_only_if_the_job_fails(outcome: str, bl
     inquiry.advance(0)
     driver.take("a", 1, inquiry.question.number, inquiry.question.attempt, Refusal("UnknownQuestion"))
     assert bool(sessions.silos.rows(outcome)[0].failure) == blamed
+
+
+def test_a_silo_that_goes_back_into_its_queue_costs_no_attempt() -> None:
+    inquiry = asking()
+    for attempt in range(1, 6):
+        now = 100.0 * attempt
+        inquiry.handle(ev.QueuedChanged(frozenset()), now)
+        inquiry.joined("c")
+        assert inquiry.advance(now) == ["a", "b", "c"]
+        for silo in "ab":
+            inquiry.take(silo, 1, attempt, answer(1), now)
+        inquiry.left("c")
+        inquiry.handle(ev.QueuedChanged(frozenset("c")), now)
+        assert not inquiry.advance(now + 10)
+        view = inquiry.view(now + 10)
+        assert (view.phase, view.reason, view.queued) == ("Gathering", "WaitingForQueuedSilos", 1)
+        assert view.message.endswith("a sum needs all silos connected at the same time")
+
+
+def test_an_attempt_counts_if_a_connected_silo_has_not_answered_either() -> None:
+    inquiry = asking()
+    inquiry.advance(0)
+    inquiry.left("c")
+    inquiry.handle(ev.QueuedChanged(frozenset("c")), 1)
+    inquiry.advance(10)
+    assert inquiry.question is not None
+    assert inquiry.question.failures == 1
