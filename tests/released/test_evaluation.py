@@ -39,8 +39,11 @@ def test_the_record_has_all_that_the_release_published(file: Path, tmp_path: Pat
     job = shutil.copy(file.parents[1] / "manifests/evaluation.yaml", tmp_path)
     umbel("run", job, "--out", tmp_path / "run")
 
-    def parse(text: str) -> object:
+    def parse(text: str) -> dict:
         return json.loads(text, parse_float=lambda number: round(float(number), 9))
 
     record = parse((tmp_path / "run/server/state/history.jsonl").read_text())
-    assert kept(parse(file.read_text()), record), record
+    released = parse(file.read_text())
+    values = released["external"]["metrics"]
+    values["auc"] = round(values["auc"], 3)  # more digits could reveal a small group's outcomes
+    assert kept(released, record), record
