@@ -22,6 +22,7 @@ THRESHOLDS = {
     BELOW_MIN_EXAMPLES: "its examples, its events or the examples of one class are fewer than spec.privacy.minExamples",
     NOT_FINITE: "it is undefined or infinite on the pooled data, like the AUC of one class",
 }
+WITHOUT_VALUE = " (a silo has none without examples, or for a concordance without a comparable pair)"
 IN_NO_SILO = "no silo has a value with spec.privacy.minExamples examples, and as many of each class"
 
 
@@ -46,6 +47,8 @@ def explain_withheld(job: FederatedJob, record: RoundRecord, reasons: Mapping[st
             causes[name] += " that rests on spec.privacy.minExamples examples"
         if reason == BELOW_MIN_COHORT and spec.privacy.secure_aggregation == "Quorum":
             causes[name] += AFTER_DROPOUTS
+        if reason == BELOW_MIN_COHORT and is_pooled:
+            causes[name] += WITHOUT_VALUE
     for variable, rows in record.subgroups.items():
         if "withheld" in rows:
             causes[f"the subgroups of {variable}"] = rows["withheld"]

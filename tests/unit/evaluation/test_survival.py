@@ -201,6 +201,12 @@ def test_few_events_withhold_the_value(events, is_published, columns, role):
         assert "events" in found.warnings["m"]
 
 
+@with_and_without_masks
+def test_silos_without_comparable_pairs_are_named_as_the_cause(masks):
+    found = release([(20, {"m": metrics.concordance([1] * 20, [1] * 20, range(20))})] * 3, masks=masks)
+    assert "without a comparable pair" in found.warnings["m"]
+
+
 def test_each_silo_has_its_own_interval():
     """For the largest silo's rows alone, R gives 0.6903030 with the variance 0.0016064."""
     silos = [(len(rows[0]), {"m": metrics.concordance(*rows[:3])}) for rows in read_hospitals()[1:4]]
