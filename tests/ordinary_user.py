@@ -1,4 +1,4 @@
-"""An ordinary user with ranges in /etc/subuid, for tests that run as root and need rootless podman.
+"""An ordinary user with ranges in /etc/subuid, for tests that run as root and need rootless podman or Slurm.
 
 The user is `nobody`, in a mount namespace of the test's own. So the machine gets no account, and none of its files or
 permissions change.
@@ -35,7 +35,11 @@ class OrdinaryUser:
         unset = [f"--unset={name}" for name in os.environ if name.startswith(("XDG_", "DBUS_"))]
         return [*self.as_root, "setpriv", *ids, "env", *unset, *variables]
 
-    def give(self, folder: Path) -> None:
+    def give(self, folder: Path, *, reachable: bool = False) -> None:
+        """``reachable``: also lets the user pass through the test's private folders above it."""
+        for parent in folder.parents if reachable else ():
+            if self.home.parent in parent.parents:
+                parent.chmod(parent.stat().st_mode | stat.S_IXOTH)
         for path in (folder, *folder.rglob("*")):
             os.chown(path, ACCOUNT.pw_uid, ACCOUNT.pw_gid, follow_symlinks=False)
 

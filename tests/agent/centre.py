@@ -6,18 +6,18 @@ import json
 from typing import Any
 
 from agent.silos_with_agents import Agent, Federation, process_site, slurm_site, until
-from umbel_slurm.processes import PATH
+from slurm_center import Center
 from umbel_slurm.site import Site
 
 HPC, DESKTOPS = "hpc", ["desktop-2", "desktop-3"]
 SILOS = [HPC, *DESKTOPS]
 
 
-def hpc(job: Federation, cluster: Site, **slurm: Any) -> Agent:
+def hpc(job: Federation, cluster: Center, *, as_root: bool = False, **slurm: Any) -> Agent:
     """Adds the HPC centre, whose state directory is visible on the nodes."""
-    surroundings = {**cluster.environment, "PATH": PATH}
     site = {"datasets": {"digits-1-of-3": {}}, **slurm_site(**slurm)}
-    return job.add(HPC, site, "--backend=slurm", environment=surroundings)
+    user = None if as_root else cluster.user
+    return job.add(HPC, site, "--backend=slurm", environment=cluster.agent_environment, user=user)
 
 
 def add_desktops(job: Federation) -> None:
@@ -29,7 +29,7 @@ def add_desktops(job: Federation) -> None:
 
 def mine(cluster: Site, agent: Agent) -> list[tuple[str, str]]:
     """Returns id and state of the jobs that have not ended."""
-    listed = cluster.run("squeue", "--me", "--noheader", "--format=%A %T %j").splitlines()
+    listed = cluster.run("squeue", "--all", "--noheader", "--format=%A %T %j").splitlines()
     words = [line.split() for line in listed]
     return [(id, state) for id, state, name in words if name.startswith(f"umbel-{agent.silo}-")]
 

@@ -6,11 +6,12 @@ from collections.abc import Iterator
 
 import pytest
 from agent.through_entrance import route  # noqa: F401  (a fixture)
-from umbel_slurm import site as _site
+from slurm_center import Center, running_center
 
 
 @pytest.fixture(scope="session")
-def cluster() -> Iterator[_site.Site]:
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Center]:
     """A Slurm site with two nodes. Its queue soon forgets jobs that have ended; its accounting does not."""
-    with _site.running("agent", nodes=2, accounting=True, forget_seconds=2) as started:
+    how = {"nodes": 2, "accounting": True, "forget_seconds": 2, "tracking": "linuxproc"}
+    with running_center(tmp_path_factory, "agent", **how) as started:
         yield started

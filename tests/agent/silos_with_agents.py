@@ -22,6 +22,7 @@ import yaml
 from api.operator_process import install
 from cluster.two_clusters import TROUBLED, unasked
 from commands import umbel
+from ordinary_user import OrdinaryUser
 from umbel_cluster.api import Api
 from umbel_cluster.rest import UMBEL as UMBEL_API
 
@@ -208,6 +209,7 @@ class Federation:
         *options: str,
         environment: Mapping[str, str] | None = None,
         within: Sequence[str] = (),
+        user: OrdinaryUser | None = None,
     ) -> Agent:
         """Registers a silo at the hub, writes its FederatedClient, and starts its agent."""
         folder = self.folder / silo
@@ -217,6 +219,9 @@ class Federation:
         self.ask(silo)
         whole = {"silo": silo, "policy": unasked("registry.example.org/acme/*"), **site}
         agent = Agent(silo, folder, whole, list(options), environment or {}, within)
+        if user is not None:
+            user.give(folder, reachable=True)
+            agent.within = user.prefix
         self.agents[silo] = agent
         agent.start()
         return agent

@@ -8,20 +8,20 @@ from pathlib import Path
 import pytest
 from agent.centre import HPC, SILOS, all_gone, attempt, hpc, mine, whole_log
 from agent.silos_with_agents import ENDLESS, Agent, Federation, federation, until
+from slurm_center import Center
 from umbel_cluster.api import Api
 from umbel_slurm.accounting import ACCOUNTING
-from umbel_slurm.site import Site
 
 pytestmark = [pytest.mark.api, pytest.mark.process, pytest.mark.slurm]
 
 
-def since(cluster: Site, first: str) -> list[str]:
+def since(cluster: Center, first: str) -> list[str]:
     """Returns all jobs from this one on, by their numbers."""
     known = cluster.run("sacct", "--noheader", "--allocations", "--starttime=1970-01-01", "--format=JobIDRaw").split()
     return [id for id in known if int(id) >= int(first)]
 
 
-def ends_unseen(cluster: Site, job: str, *how: str) -> None:
+def ends_unseen(cluster: Center, job: str, *how: str) -> None:
     """Returns when the queue does not contain the job any more."""
     cluster.run("scancel", *how, job)
     listed = ("squeue", "--noheader", "--states=all", "--format=%A")
@@ -35,7 +35,7 @@ def seen_anew(job: Federation, agent: Agent) -> None:
     until(lambda: job.client(HPC)["status"]["observedGeneration"] == generation, "it is seen", agent.log)
 
 
-def test_the_next_agent_finds_the_job_or_learns_how_it_ended(api: Api, cluster: Site, tmp_path: Path) -> None:
+def test_the_next_agent_finds_the_job_or_learns_how_it_ended(api: Api, cluster: Center, tmp_path: Path) -> None:
     with federation(api, tmp_path, SILOS, **ENDLESS) as job:
         agent = hpc(job, cluster)
         job.await_condition(HPC, "Ready", "Running")

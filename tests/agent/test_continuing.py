@@ -8,13 +8,13 @@ import pytest
 from agent.centre import HPC, SILOS, add_desktops, hpc
 from agent.silos_with_agents import federation, until
 from safetensors.numpy import load_file
+from slurm_center import Center
 from umbel_cluster.api import Api
-from umbel_slurm.site import Site
 
 pytestmark = [pytest.mark.api, pytest.mark.process, pytest.mark.slurm]
 
 
-def test_a_failed_job_goes_on_from_its_last_committed_round(api: Api, cluster: Site, tmp_path: Path) -> None:
+def test_a_failed_job_goes_on_from_its_last_committed_round(api: Api, cluster: Center, tmp_path: Path) -> None:
     """The private head counts the rounds that it was trained in. The failed third round must not count."""
     app = {"client": "troubled:app", "config": {"pause": 0}}
     failing = {**app, "config": {"pause": 0, "fails": "desktop-3", "failsRound": 3}}

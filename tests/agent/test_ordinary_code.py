@@ -7,15 +7,15 @@ from pathlib import Path
 import pytest
 from agent.centre import SILOS, add_desktops, hpc
 from agent.silos_with_agents import federation, until
+from slurm_center import Center
 from umbel_cluster.api import Api
-from umbel_slurm.site import Site
 
 from umbel.report import records
 
 pytestmark = [pytest.mark.api, pytest.mark.process, pytest.mark.slurm]
 
 
-def test_code_behaves_as_in_its_own_script(api: Api, cluster: Site, tmp_path: Path) -> None:
+def test_code_behaves_as_in_its_own_script(api: Api, cluster: Center, tmp_path: Path) -> None:
     """Covers worker processes with every start method, signal handlers, an event loop, and logging."""
     spec = {"app": {"client": "scripted:app"}, "rounds": {"total": 1, "timeoutSeconds": 300}, "metrics": []}
     with federation(api, tmp_path, SILOS, **spec) as job:

@@ -8,8 +8,8 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
+from slurm_center import Center
 from umbel_cluster.api import Api
-from umbel_slurm.site import Site
 
 from .centre import HPC, SILOS, add_desktops, all_gone, hpc, mine
 from .island import island
@@ -21,14 +21,16 @@ TOGETHER = {"total": ROUNDS, "timeoutSeconds": 300, "quorum": 3, "updates": 3}  
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root makes network namespaces")
-def test_nodes_without_a_route_out_train_also_while_the_agent_is_down(api: Api, cluster: Site, tmp_path: Path) -> None:
+def test_nodes_without_a_route_out_train_also_while_the_agent_is_down(
+    api: Api, cluster: Center, tmp_path: Path
+) -> None:
     with island() as nodes, federation(api, tmp_path, SILOS, **{**ENDLESS, "rounds": TOGETHER}) as job:
         server = urlsplit(job.endpoints["federation"])
         assert server.hostname is not None
         assert server.port is not None
         assert not nodes.reaches(server.hostname, server.port)
         python = nodes.python(tmp_path / "python")
-        agent = hpc(job, cluster, python=str(python), relay={"listen": f"{nodes.host}:0"})
+        agent = hpc(job, cluster, as_root=True, python=str(python), relay={"listen": f"{nodes.host}:0"})  # for nsenter
         add_desktops(job)
         until(lambda: bool(job.client(HPC)) and job.rounds() >= 2, "rounds through the outlet", job.server_log)
         before, port = mine(cluster, agent), (agent.state_dir / "relay.port").read_text()

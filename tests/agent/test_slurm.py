@@ -8,18 +8,19 @@ import pytest
 from agent.centre import HPC, SILOS, add_desktops, all_gone, attempt, hpc, mine, running_job, whole_log
 from agent.silos_with_agents import ENDLESS, federation, running, slurm_site, until
 from safetensors import safe_open
+from slurm_center import Center
 from umbel_cluster.api import Api
 from umbel_slurm.processes import PATH
-from umbel_slurm.site import CONTROLLER, Site
+from umbel_slurm.site import CONTROLLER
 
 pytestmark = [pytest.mark.api, pytest.mark.process, pytest.mark.slurm]
 
 LOOPBACK = {"GLOO_SOCKET_IFNAME": "lo"}
 
 
-def test_digits_trains_to_the_end_on_slurm_and_machines(api: Api, cluster: Site, tmp_path: Path) -> None:
+def test_digits_trains_to_the_end_on_slurm_and_machines(api: Api, cluster: Center, tmp_path: Path) -> None:
     with federation(api, tmp_path, SILOS, rounds={"total": 5, "timeoutSeconds": 300}) as job:
-        agent = hpc(job, cluster)
+        agent = hpc(job, cluster, partition="hidden", options={"clusters": cluster.layout.cluster, "mem-per-cpu": "1G"})
         job.await_condition(HPC, "Ready", "Running")
         add_desktops(job)
         for silo in SILOS:
@@ -34,7 +35,7 @@ def test_digits_trains_to_the_end_on_slurm_and_machines(api: Api, cluster: Site,
             assert model.metadata()["round"] == "5"
 
 
-def test_a_client_comes_back_after_preemption_requeue_and_time_limit(api: Api, cluster: Site, tmp_path: Path) -> None:
+def test_a_client_comes_back_after_preemption_requeue_and_time_limit(api: Api, cluster: Center, tmp_path: Path) -> None:
     with federation(api, tmp_path, SILOS, **ENDLESS) as job:
         agent = hpc(job, cluster, partition="spare")
         add_desktops(job)
@@ -74,7 +75,7 @@ def test_a_client_comes_back_after_preemption_requeue_and_time_limit(api: Api, c
         all_gone(job, cluster, agent)
 
 
-def test_queued_and_impossible_jobs_are_reported(api: Api, cluster: Site, tmp_path: Path) -> None:
+def test_queued_and_impossible_jobs_are_reported(api: Api, cluster: Center, tmp_path: Path) -> None:
     with federation(api, tmp_path, SILOS, **ENDLESS) as job:
         everything = cluster.run(
             "sbatch",
@@ -99,7 +100,7 @@ def test_queued_and_impossible_jobs_are_reported(api: Api, cluster: Site, tmp_pa
         all_gone(job, cluster, agent)
 
 
-def test_a_short_outage_of_the_controller_is_not_reported(api: Api, cluster: Site, tmp_path: Path) -> None:
+def test_a_short_outage_of_the_controller_is_not_reported(api: Api, cluster: Center, tmp_path: Path) -> None:
     with federation(api, tmp_path, SILOS, **ENDLESS) as job:
         agent = hpc(job, cluster)
         add_desktops(job)
@@ -119,7 +120,7 @@ def test_a_short_outage_of_the_controller_is_not_reported(api: Api, cluster: Sit
         all_gone(job, cluster, agent)
 
 
-def test_an_interrupted_submission_causes_no_second_job(api: Api, cluster: Site, tmp_path: Path) -> None:
+def test_an_interrupted_submission_causes_no_second_job(api: Api, cluster: Center, tmp_path: Path) -> None:
     """`sbatch` submits the job and then hangs. The agent gives up and finds the job by its name."""
     shims = tmp_path / "shims"
     shims.mkdir()
@@ -130,10 +131,11 @@ def test_an_interrupted_submission_causes_no_second_job(api: Api, cluster: Site,
         f"touch {tmp_path}/hung\nexec sleep 600\n"
     )
     shim.chmod(0o755)
+    cluster.user.give(tmp_path)
     with federation(api, tmp_path / "job", SILOS, **ENDLESS) as job:
         site = {"datasets": {"digits-1-of-3": {}}, **slurm_site()}
         surroundings = {**cluster.environment, "PATH": f"{shims}:{PATH}"}
-        agent = job.add(HPC, site, "--backend=slurm", environment=surroundings)
+        agent = job.add(HPC, site, "--backend=slurm", environment=surroundings, user=cluster.user)
         job.await_condition(HPC, "Ready", "Running")
         assert "it is not known whether a job was submitted" in whole_log(agent)
         assert len(mine(cluster, agent)) == 1
@@ -143,7 +145,7 @@ def test_an_interrupted_submission_causes_no_second_job(api: Api, cluster: Site,
         all_gone(job, cluster, agent)
 
 
-def test_a_refused_job_is_reported_without_the_silos_details(api: Api, cluster: Site, tmp_path: Path) -> None:
+def test_a_refused_job_is_reported_without_the_silos_details(api: Api, cluster: Center, tmp_path: Path) -> None:
     with federation(api, tmp_path, SILOS, **ENDLESS) as job:
         agent = hpc(job, cluster, partition="nowhere")
         said = job.await_condition(HPC, "Ready", "SubmissionRefused")
@@ -152,7 +154,7 @@ def test_a_refused_job_is_reported_without_the_silos_details(api: Api, cluster: 
         assert mine(cluster, agent) == []
 
 
-def test_a_lost_node_costs_at_most_one_attempt(api: Api, cluster: Site, tmp_path: Path) -> None:
+def test_a_lost_node_costs_at_most_one_attempt(api: Api, cluster: Center, tmp_path: Path) -> None:
     with federation(api, tmp_path, SILOS, **ENDLESS) as job:
         agent = hpc(job, cluster, options={"nodelist": "n1"})
         add_desktops(job)
@@ -171,7 +173,7 @@ def test_a_lost_node_costs_at_most_one_attempt(api: Api, cluster: Site, tmp_path
         cluster.await_nodes(*cluster.nodes)
 
 
-def test_a_client_of_two_nodes(api: Api, cluster: Site, tmp_path: Path) -> None:
+def test_a_client_of_two_nodes(api: Api, cluster: Center, tmp_path: Path) -> None:
     with federation(api, tmp_path, SILOS, **ENDLESS) as job:
         agent = hpc(job, cluster, rankHost="127.0.0.1", environment=LOOPBACK)
         job.await_condition(HPC, "Ready", "Running")
@@ -179,7 +181,7 @@ def test_a_client_of_two_nodes(api: Api, cluster: Site, tmp_path: Path) -> None:
         job.ask(HPC, resources={"limits": {"umbel.dev/nodes": "2"}})
 
         def nodes() -> bool:
-            shown = cluster.run("squeue", "--me", "--noheader", "--states=RUNNING", "--format=%D %j").splitlines()
+            shown = cluster.run("squeue", "--all", "--noheader", "--states=RUNNING", "--format=%D %j").splitlines()
             return any(line.startswith(f"2 umbel-{HPC}-") for line in shown)
 
         until(nodes, "it runs on two nodes", agent.log)

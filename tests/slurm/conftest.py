@@ -1,5 +1,5 @@
-"""Tests on real Slurm sites: one with a single node, and one with two GPU nodes. Each worker has its own, for the whole
-session.
+"""Tests on real Slurm sites: one with a single node, and one with two GPU nodes. They track processes in different
+ways. Each worker has its own, for the whole session.
 """
 
 from __future__ import annotations
@@ -9,8 +9,7 @@ from pathlib import Path
 
 import pytest
 from process import harness
-from umbel_slurm import site
-from umbel_slurm.site import Site
+from slurm_center import Center, running_center
 
 from .user import SlurmUser
 
@@ -18,25 +17,25 @@ ROOT = Path(__file__).parents[2]
 
 
 @pytest.fixture(scope="session")
-def small() -> Iterator[Site]:
-    with site.running("small") as started:
+def small(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Center]:
+    with running_center(tmp_path_factory, "small", tracking="pgid") as started:
         yield started
 
 
 @pytest.fixture(scope="session")
-def large() -> Iterator[Site]:
-    with site.running("large", nodes=2, gpus=2) as started:
+def large(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Center]:
+    with running_center(tmp_path_factory, "large", nodes=2, gpus=2, tracking="linuxproc") as started:
         yield started
 
 
 @pytest.fixture
-def user(small: Site, tmp_path: Path) -> Iterator[SlurmUser]:
+def user(small: Center, tmp_path: Path) -> Iterator[SlurmUser]:
     with SlurmUser.at(small, tmp_path) as made:
         yield made
 
 
 @pytest.fixture
-def large_site_user(large: Site, tmp_path: Path) -> Iterator[SlurmUser]:
+def large_site_user(large: Center, tmp_path: Path) -> Iterator[SlurmUser]:
     with SlurmUser.at(large, tmp_path) as made:
         yield made
 

@@ -37,16 +37,24 @@ async def test_a_jobs_environment_is_slurms_and_what_its_commands_need(user: Slu
     await user.until_phase(id, JobPhase.ENDED)
     names = {entry.partition("=")[0] for entry in user.said().split("\0") if entry}
     slurms = {name for name in names if name.startswith(("SLURM", "SRUN_"))}
-    assert names - slurms <= {*KEPT, "ENVIRONMENT", "HOSTNAME", "PWD", "TMPDIR"}
+    assert names - slurms <= {*KEPT, "ENVIRONMENT", "HOSTNAME", "PWD", "TMPDIR", "XDG_RUNTIME_DIR"}  # of `OrdinaryUser`
 
 
 async def test_the_two_sites_know_nothing_of_one_another(user: SlurmUser, large: Site) -> None:
     await user.submit(["true"])
-    other = SlurmCommands({**user.environment, **large.environment})
+    other = SlurmUser(large, user.folder).slurm
     assert not [job for job in await other.queue() if job.name == "umbel-only-here"]
     id = await user.submit(["true"], name="umbel-only-here")
     assert [job.id for job in await user.slurm.queue() if job.name == "umbel-only-here"] == [id]
     assert not [job for job in await other.queue() if job.name == "umbel-only-here"]
+
+
+async def test_a_job_in_a_hidden_partition_is_followed_and_cancelled(user: SlurmUser) -> None:
+    id = await user.submit(heeding(), site={"partition": "hidden"})
+    await user.until_phase(id, JobPhase.RUNNING)
+    await user.slurm.cancel(id)
+    _, found = await user.until_phase(id, JobPhase.ENDED)
+    assert found.reason == "Cancelled"
 
 
 async def test_cancelled(user: SlurmUser) -> None:

@@ -7,14 +7,17 @@ import contextlib
 import os
 import shlex
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from ordinary_user import OrdinaryUser
+from slurm_center import Center
 from umbel_slurm.processes import PATH
 from umbel_slurm.site import CONTROLLER, Site
 
 from umbel_operator.agent.backends.slurm.scheduler.base import BatchJob
+from umbel_operator.agent.backends.slurm.scheduler.command import CommandResult
 from umbel_operator.agent.backends.slurm.scheduler.job_status import JobPhase, JobStatus, job_status
 from umbel_operator.agent.backends.slurm.scheduler.options import JobOptions
 from umbel_operator.agent.backends.slurm.scheduler.slurm import SlurmCommands
@@ -22,12 +25,35 @@ from umbel_operator.agent.backends.slurm.scheduler.slurm import SlurmCommands
 PATIENCE = 240.0
 
 
+class CommandsOfUser(SlurmCommands):
+    """The agent's adapter, whose commands run as an ordinary user. That user gets the test's files at each
+    submission."""
+
+    def __init__(self, environment: Mapping[str, str], user: OrdinaryUser, folder: Path) -> None:
+        super().__init__(environment)
+        self._user = user
+        self._folder = folder
+
+    async def submit(self, script: str, options: JobOptions) -> str:
+        self._user.give(self._folder)
+        return await super().submit(script, options)
+
+    async def _run(self, argv: list[str], *arguments: Any) -> CommandResult:
+        return await super()._run([*self._user.prefix, *argv], *arguments)
+
+
 class SlurmUser:
+    """The ordinary user of a `Center`, or the owner of any other site."""
+
     def __init__(self, site: Site, folder: Path) -> None:
         self.site = site
         self.folder = folder
         self.environment = {**os.environ, **site.environment, "PATH": PATH, "UMBEL_TEST_SECRET": "of the agent"}
-        self.slurm = SlurmCommands(self.environment)
+        self.slurm = (
+            CommandsOfUser(self.environment, site.user, folder)
+            if isinstance(site, Center)
+            else SlurmCommands(self.environment)
+        )
         self.submitted: list[str] = []
 
     @classmethod
@@ -43,7 +69,7 @@ class SlurmUser:
         """Restores the site for the next test."""
         for name in (CONTROLLER, *self.site.nodes):
             self.site.start_daemon(name)
-        for job in self.site.run("squeue", "--me", "--noheader", "--format=%A").split():
+        for job in self.site.run("squeue", "--all", "--noheader", "--format=%A").split():
             self.site.run("scancel", "--quiet", job)
         for node in self.site.nodes:
             with contextlib.suppress(Exception):  # an idle node cannot be resumed

@@ -16,7 +16,8 @@ DEVICES = ("/dev/null", "/dev/zero")  # stand for a node's GPUs: every machine h
 class Layout:
     """``cluster``: a name that is unique on this machine, because it marks the site's processes. ``accounting``: the
     ports of slurmdbd and of its database; None turns accounting off. ``gpus``: GPUs per node, two at most.
-    ``forget_seconds``: how long the controller knows of a job that has ended.
+    ``forget_seconds``: how long the controller knows of a job that has ended. ``tracking``: the proctrack plugin.
+    ``pgid`` sends a job's signals to its process group, and ``linuxproc`` to each of its processes.
     """
 
     cluster: str
@@ -29,6 +30,7 @@ class Layout:
     accounting: tuple[int, int] | None = None
     gpus: int = 0
     forget_seconds: int = 300
+    tracking: str = "pgid"
 
     @property
     def nodes(self) -> list[str]:
@@ -44,8 +46,8 @@ class Layout:
 
 
 def slurm_conf(of: Layout) -> str:
-    """Returns slurm.conf. Jobs in partition ``hi`` preempt those in ``fl`` and ``spare``, which are requeued or
-    ended.
+    """Returns slurm.conf. Jobs in partition ``hi`` preempt those in the others, which are requeued or
+    ended. Ordinary users do not see the partition ``hidden``.
     """
     d = of.folder
     gpus = f" Gres=gpu:{of.gpus}" if of.gpus else ""
@@ -65,7 +67,7 @@ AuthType=auth/munge
 CredType=cred/munge
 AuthInfo=socket={of.munge_socket},cred_expire=5
 MpiDefault=none
-ProctrackType=proctrack/pgid
+ProctrackType=proctrack/{of.tracking}
 TaskPlugin=task/none
 SelectType=select/cons_tres
 SelectTypeParameters=CR_Core
@@ -91,6 +93,7 @@ SlurmdPidFile={d}/slurmd-%n.pid
 {nodes}PartitionName=DEFAULT Nodes={every} MaxTime=00:30:00 GraceTime={GRACE_SECONDS}
 PartitionName=fl Default=YES PriorityTier=1 PreemptMode=REQUEUE
 PartitionName=spare PriorityTier=1 PreemptMode=CANCEL
+PartitionName=hidden PriorityTier=1 PreemptMode=CANCEL Hidden=YES
 PartitionName=hi PriorityTier=10 PreemptMode=OFF
 """
 

@@ -145,7 +145,7 @@ def test_an_outlet_on_all_interfaces_is_reached_by_its_nodes_name(settings: dict
     assert OutletSettings.model_validate(settings).advertised_host("login2") == host
 
 
-# ---- images; tests/slurm/test_apptainer.py has the real Apptainer
+# ---- images; tests/slurm/test_images.py has the real Apptainer
 
 
 async def submit_with_apptainer(tmp_path: Path, program: str, uid: str) -> str:
