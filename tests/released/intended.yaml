@@ -34,7 +34,14 @@ b9f42743:  # 0.7.0
     - reason: Undoes the refusal of a name that iconv knows.
       lines:
         - "+ table of Stata: takes the encoding ANSI_X3.4-1968"
+    - &notice-of-the-time-limit
+      reason: A time limit lost work. Where Slurm signals every process, TERM killed the user's code.
+      lines:
+        - "- *, slurm: --signal=TERM@180"
+        - "+ *, slurm: --signal=URG@180"
+        - "+ *, slurm: trap * URG TERM INT; *"
 
 8bcd2e04:  # 0.8.0
   rights: []
-  behavior: []
+  behavior:
+    - *notice-of-the-time-limit
