@@ -96,6 +96,10 @@ def leaving(terms: JobTerms | None, site: SiteFile, request: ApprovalRequest) ->
         yield Statement(
             "Errors", "If the job's code fails, its author learns the error's type and line, but not its text."
         )
+    if site.policy.pause_after_seconds is not None:
+        yield Statement(
+            "Pauses", "The hub learns when this silo pauses, and thus that it was faster than another silo."
+        )
     if terms is not None and masks:
         others = ", ".join(name for name in terms.silos if name != site.silo)
         yield Statement("Other silos", "The sums include these silos.", others)

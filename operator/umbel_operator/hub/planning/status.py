@@ -372,7 +372,7 @@ def _describe_absence(view: JobView, answer: Mapping[str, Any]) -> str:
     states = [row.state for row in read_all(answer) if row.name in members and row.name not in paused]
     if answer["phase"] == job_states.GATHERING and any(state != CONNECTED for state in states):
         return f"the next round is held back: {answer['message']}"
-    expected = members - _queued(view)
+    expected = members - _queued(view) - paused
     absent = sum(row.state == DISCONNECTED and row.name in expected for row in read_all(answer))
     if not absent or answer.get("copying"):  # silos leave with the final model while the server still uploads it
         return ""

@@ -25,7 +25,6 @@ log = logging.getLogger("umbel.client")
 
 MESSAGE = Path("/dev/termination-log")  # Kubernetes' terminationMessagePath
 MARK = Path("/tmp/umbel-ended")  # in the pod's own emptyDir, which is kept until the pod is removed
-PAUSED_MESSAGE = json.dumps({pausing.PAUSED_KEY: True})
 
 
 def final_job(state: Path) -> str | None:
@@ -71,9 +70,13 @@ def say_paused(reports: Iterable[Path], state: Path, token: str) -> None:
         token: The token of this start outside a pod. It is stored, because Slurm forgets a job's exit code.
     """
     log.info("idle for policy.pauseAfterSeconds; pausing until the job has work for this silo")
+    fields: dict[str, object] = {}
+    with contextlib.suppress(OSError, ValueError, TypeError):  # the audit record takes the rounds from this message
+        fields.update(json.loads((state / sent_rounds.SO_FAR).read_bytes()))
+    message = json.dumps({**fields, pausing.PAUSED_KEY: True})
     for path in {MARK, MESSAGE}.intersection(reports):
         with contextlib.suppress(OSError):
-            _write(path, PAUSED_MESSAGE)
+            _write(path, message)
     if token:
         with contextlib.suppress(OSError):
             _write(state / pausing.FILE, token)
@@ -93,9 +96,10 @@ async def wait_to_be_stopped() -> None:
 
 def _repeat_pause() -> None:
     """A pod's status shows only the latest end of its container, so each container of a paused pod says it again."""
-    with contextlib.suppress(OSError):
-        if MARK.read_bytes() == PAUSED_MESSAGE.encode():
-            _write(MESSAGE, PAUSED_MESSAGE)
+    with contextlib.suppress(OSError, ValueError, TypeError):
+        message = MARK.read_text()
+        if pausing.PAUSED_KEY in json.loads(message):
+            _write(MESSAGE, message)
 
 
 def _write(path: Path, message: str) -> None:

@@ -11,11 +11,11 @@ import pytest
 from unit.operator.agent.bench import FINAL, Machine, Queue
 from unit.operator.agent.silo import RUNNING, UNASKED, World, client, ended, pod, site_file
 
-from umbel.client.reporting import ending
+from umbel.client.reporting import ending, sent_rounds
 from umbel_operator.agent.backends.process.launcher import ProcessState
 from umbel_operator.agent.backends.process.process_client import SignalProcess
 from umbel_operator.agent.decisions import client_variables
-from umbel_operator.agent.decisions.lifecycle import says_paused
+from umbel_operator.agent.decisions.lifecycle import rounds_so_far, says_paused
 from umbel_operator.agent.loop import heartbeat
 from umbel_operator.agent.loop.metrics import client_state
 from umbel_operator.agent.settings.site import SiteError
@@ -267,10 +267,12 @@ def test_the_agent_reads_the_marks_that_a_pausing_client_leaves(
     folder = state.folder(owner)
     folder.parent.mkdir()
     directory.make(folder, owner, b"key")
+    sent_rounds.SentRounds(folder / directory.STATE, "job").add(1)
     ending.say_paused([ending.MARK, ending.MESSAGE, folder / directory.REPORT], folder / directory.STATE, "token-1")
     (content,) = state.all()
     assert (content.paused_start, content.report) == ("token-1", None)
     assert says_paused(ending.MESSAGE.read_text())
+    assert rounds_so_far(ending.MESSAGE.read_text()) == "1", "for the audit record"
 
     ending.MESSAGE.write_text("")  # as in the pod's next container
     with pytest.raises(TimeoutError):
