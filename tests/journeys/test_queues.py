@@ -177,7 +177,7 @@ def test_an_epoch_that_never_fits_stops_using_the_allocation(hub: HubWithAgents,
         assert center.run("squeue", "--noheader") == ""
         log = (hub.folder / "alpine/agent.log").read_text()
         assert log.count("did not fit into the time limit of 60 s") == 1
-        assert log.count("submitted a job") == 2
+        assert log.count("submitted a job") in (2, 3), "the first does not count if it had to wait for the server"
 
 
 def losses_by_round(history: Path) -> dict[int, float]:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from process.harness import APP, Control, Processes, manifest
+from slurm_center import running_center
 
 from umbel_operator.agent.backends.slurm.scheduler.job_status import JobPhase, unasked_status
 
@@ -13,6 +15,17 @@ from .served_job import ALONE, SILO, Federation, worked
 from .user import SlurmUser
 
 pytestmark = pytest.mark.slurm
+
+
+@pytest.fixture(params=["pgid", "linuxproc"])
+def user(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, tmp_path: Path
+) -> Iterator[SlurmUser]:
+    with (
+        running_center(tmp_path_factory, "client", tracking=request.param) as site,
+        SlurmUser.at(site, tmp_path) as made,
+    ):
+        yield made
 
 
 @pytest.mark.parametrize("how", ["signalled", "cancelled", "preempted", "limited"])

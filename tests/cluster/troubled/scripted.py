@@ -6,6 +6,7 @@ import asyncio
 import getpass
 import logging
 import multiprocessing
+import os
 import signal
 import sys
 import threading
@@ -50,7 +51,7 @@ class Scripted(umbel.Client):
     def fit(self, parameters: dict[str, Array], ctx: umbel.Context) -> umbel.Update:
         assert threading.current_thread() is threading.main_thread()
         assert threading.active_count() == 1
-        assert signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
+        assert (signal.getsignal(signal.SIGTERM) == signal.SIG_DFL) == ("SLURM_JOB_ID" not in os.environ)
         assert signal.getsignal(signal.SIGINT) == signal.default_int_handler
         assert "grpc" not in sys.modules
         signal.signal(signal.SIGALRM, lambda *_: None)

@@ -178,7 +178,7 @@ def test_loading_the_data_is_not_waiting(tmp_path, monkeypatch):
 
 IN_BATCH_JOB = """
 import multiprocessing, os, signal, subprocess, time
-from umbel.client.environment import scheduler
+from umbel.common.processes import scheduler
 
 scheduler.survive_term()
 os.kill(os.getpid(), signal.SIGTERM)

@@ -34,7 +34,8 @@ def locked(path: Path, *, wait: bool = True) -> Iterator[None]:
     operation = fcntl.LOCK_EX if wait else fcntl.LOCK_EX | fcntl.LOCK_NB
     with _opened(path, os.O_RDWR | os.O_CREAT) as first:
         fcntl.flock(first, operation)
-        with _opened(posix_file(path), os.O_RDWR | os.O_CREAT) as second:
+        _create_like(posix_file(path), os.fstat(first))
+        with _opened(posix_file(path), os.O_RDWR) as second:
             _lock_posix(second, operation)
             yield
 
@@ -52,6 +53,13 @@ def is_locked(path: Path) -> bool:
     except FileNotFoundError:
         pass
     return False
+
+
+def _create_like(path: Path, model: os.stat_result) -> None:
+    """Creates the file if it is missing. A file that root kept after sudo would lock the agent's user out."""
+    with contextlib.suppress(FileExistsError), _opened(path, os.O_RDWR | os.O_CREAT | os.O_EXCL) as descriptor:
+        if os.geteuid() == 0 and model.st_uid != 0:
+            os.fchown(descriptor, model.st_uid, model.st_gid)
 
 
 def _lock_posix(descriptor: int, operation: int) -> None:

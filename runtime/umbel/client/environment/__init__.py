@@ -9,6 +9,5 @@ gpus            reports a GPU that was requested and is not visible
 gpu_sharing     lets the silos of a local run share the machine's GPUs
 shared_imports  lets local silos share one import of torch
 breakpoints     replaces `breakpoint()` in non-interactive processes
-scheduler       keeps a batch scheduler's TERM from ending the user's code
 variables       reads secret environment variables from files
 """

@@ -19,12 +19,11 @@ from typing import Any
 import numpy as np
 
 from umbel import script
-from umbel.client.environment import scheduler
 from umbel.client.environment.gpu_sharing import release_cache
 from umbel.client.environment.user_process import StartedBy, prepared
 from umbel.client.scripts.start import ScriptStart, SharedModel
 from umbel.common.failure import CODE, Failure, add_remedy
-from umbel.common.processes import lifeline
+from umbel.common.processes import lifeline, scheduler
 from umbel.errors import described, place_of
 from umbel.script.checkpoint import NotSaved
 from umbel.script.client_link import ClientLink

@@ -11,10 +11,9 @@ import os
 import socket
 import sys
 
-from umbel.client.environment import scheduler
 from umbel.common import exit_codes
 from umbel.common.imports import without_collection
-from umbel.common.processes import lifeline
+from umbel.common.processes import lifeline, scheduler
 
 
 class EnabledLogger(logging.Logger):

@@ -4,6 +4,7 @@ process whose `flock` excludes nobody."""
 from __future__ import annotations
 
 import fcntl
+import os
 import subprocess
 import sys
 from contextlib import closing
@@ -58,3 +59,12 @@ def test_this_release_and_one_that_takes_only_flock_exclude_each_other(tmp_path:
         directory.hold()
         with pytest.raises(BlockingIOError):
             fcntl.flock(earlier, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root gives files away")
+def test_root_leaves_no_lock_file_that_the_agents_user_cannot_open(tmp_path: Path) -> None:
+    (tmp_path / "agent.lock").touch()
+    os.chown(tmp_path / "agent.lock", 1234, 1234)
+    with closing(StateDirectory(tmp_path)) as directory:
+        directory.hold()
+    assert (tmp_path / "agent.lock.posix").stat().st_uid == 1234
