@@ -4042,6 +4042,10 @@ spec:
                       description: Why it was not committed.
                       type: string
                       maxLength: 1024
+                    excused:
+                      description: It does not count toward maxConsecutiveAbandoned, as when silos were
+                        queued again.
+                      type: boolean
                     started:
                       description: When it was opened.
                       type: string

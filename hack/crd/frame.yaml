@@ -253,6 +253,9 @@ spec:
                         description: Why it was not committed.
                         type: string
                         maxLength: 1024
+                      excused:
+                        description: It does not count toward maxConsecutiveAbandoned, as when silos were queued again.
+                        type: boolean
                       started:
                         description: When it was opened.
                         type: string

@@ -165,10 +165,11 @@ def _members() -> Sequence[Panel]:
     return [
         graph(
             "Members",
-            "The job's members, by whether they are connected to its server.",
+            "The job's members, by whether they are connected. Queued and paused members are also absent.",
             "none",
             Query(by_job("fl_silos", "max", "state"), "{{state}}"),
-            stacked=True,
+            Query(by_job("fl_silos_queued"), "queued"),
+            Query(by_job("fl_silos_paused"), "paused"),
         ),
         graph(
             "Rounds in a row without a silo",

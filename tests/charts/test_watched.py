@@ -44,6 +44,7 @@ FAULTS = {
 STEADY = {*FAULTS, "Round B", "Rounds committed B", "Jobs C", "Examples behind the last round A", "Bytes moved B"}
 STEADY |= {"Silos of the job B", "Last round A"}  # the number of its silos, which all deliver in every round
 STEADY |= {"Rounds in a row without a silo A"}  # the third silo may join before or after a round that it would miss
+STEADY |= {"Members B", "Members C"}  # no silo is queued or paused
 STEADY |= {"Jobs queued A", "Approvals pending A"}  # it is the only job, and its silos approve automatically
 # What says that there is a job, and that it has ended.
 COURSE = {"Job A", "Jobs A", "Jobs by phase A", "Active for A"}

@@ -40,9 +40,8 @@ ALL = [query for path in FILES for query in queries(read(path)) if query.panel !
 # These panels change only if the server is broken, or too quickly to be observed.
 STILL = {"Updates held", "Checkpoints not written", "How long an update is held"}
 STILL |= {"Jobs queued", "Approvals pending"}  # no other job holds this one up; see test_grafana.py
-MOVING = [
-    query for query in ALL if query.panel not in STILL and query.said not in {*ENDS, *LIMITS, "Silos of the job B"}
-]
+CONSTANT = {*ENDS, *LIMITS, "Silos of the job B", "Members B", "Members C"}  # no silo is queued or paused
+MOVING = [query for query in ALL if query.panel not in STILL and query.said not in CONSTANT]
 
 
 @pytest.fixture(scope="module")

@@ -28,7 +28,7 @@ from umbel_operator.metrics import (
     MetricValues,
 )
 
-NOBODYS_FAULT = (rounds.SUSPENDED, rounds.JOB_ENDED, rounds.TOTAL_LOWERED)  # not counted as abandoned by the engine
+NOBODYS_FAULT = (rounds.SUSPENDED, rounds.JOB_ENDED, rounds.TOTAL_LOWERED)  # older servers do not mark them as excused
 ENDED = (reasons.COMPLETE, reasons.FAILED)
 
 Key = tuple[str, tuple[str, ...]]
@@ -127,7 +127,7 @@ def abandoned_in_a_row(history: Iterable[Mapping[str, Any]]) -> int:
     for entry in history:
         if entry["outcome"] == "Committed":
             count = 0
-        elif entry.get("reason") not in NOBODYS_FAULT:
+        elif not entry.get("excused") and entry.get("reason") not in NOBODYS_FAULT:
             count += 1
     return count
 

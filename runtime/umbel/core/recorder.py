@@ -166,6 +166,7 @@ class Recorder:
         record = self.close_round(action, now)
         record.outcome = "Abandoned"
         record.reason = action.reason
+        record.excused = not action.counted
         self.idle_since = now
         return record
 

@@ -25,6 +25,7 @@ class RoundRecord:
         client_seconds: The sum over all updates of the time from the round's opening until the update arrived, without
             queues and pauses. None unless it may be released.
         idle_seconds: For how much of the phases train and evaluate every silo with a task was queued or paused.
+        excused: Whether this abandoned attempt does not count towards maxConsecutiveAbandoned.
         withheld: The number of values that were not released, by reason.
         clipped: The number of silos whose value was outside the declared range, by phase and metric.
         best: The description of this round's model if it is the best so far.
@@ -53,6 +54,7 @@ class RoundRecord:
     bytes_down: int = 0
     client_seconds: float | None = None
     idle_seconds: dict[str, float] = field(default_factory=dict)
+    excused: bool = False
     withheld: dict[str, int] = field(default_factory=dict)
     clipped: dict[str, dict[str, int]] = field(default_factory=dict)
     best: dict[str, Any] = field(default_factory=dict)
@@ -132,6 +134,7 @@ class RoundRecord:
             "attempt": self.attempt,
             "outcome": self.outcome,
             "reason": self.reason,
+            **({"excused": True} if self.excused else {}),
             "started": round(self.started, 3),
             "seconds": {phase: round(value, 4) for phase, value in self.seconds.items()},
             **({"idleSeconds": dict(self.idle_seconds)} if self.idle_seconds else {}),
@@ -185,6 +188,7 @@ class RoundRecord:
             seconds=dict(data["seconds"]),
             outcome=data["outcome"],
             reason=data["reason"],
+            excused=data.get("excused", False),
             counts=counts,
             train=dict(data["train"]),
             evaluate=dict(data["evaluate"]),

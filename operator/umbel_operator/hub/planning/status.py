@@ -502,6 +502,7 @@ def _record(entry: Mapping[str, Any]) -> dict[str, Any]:
         "attempt": entry["attempt"],
         "outcome": entry["outcome"],
         "reason": entry["reason"],
+        "excused": entry.get("excused"),
         "started": timestamp(entry["started"]),
         "seconds": entry["seconds"],
         "members": {name: entry[name] for name in members} | ({"absent": entry["absent"]} if "absent" in entry else {}),

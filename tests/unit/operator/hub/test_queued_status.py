@@ -11,7 +11,7 @@ from umbel_operator.cli.results import job_screen
 from umbel_operator.cli.submit.as_run import JobAsRun
 from umbel_operator.hub.job_metrics import job_metrics
 
-from .world import SILOS, Object, World, started
+from .world import SILOS, Object, World, record, started
 
 WAITING = "WaitingForQueuedSilos"
 MESSAGE = "the round is waiting for queued silos"
@@ -134,6 +134,16 @@ def test_the_operator_leaves_the_deadline_to_a_server_that_waits_for_queued_silo
     world.now += 31 * DAY  # the server does not count the time in which it did not run
     world.settle(agents=False)
     assert not world.has("Failed")
+
+
+@pytest.mark.parametrize(("counted", "in_a_row"), [(True, 3), (False, 0)])
+def test_attempts_that_only_a_queue_has_ended_do_not_count_as_abandoned(counted: bool, in_a_row: int) -> None:
+    world = on_slurm()
+    mark = {} if counted else {"excused": True}
+    attempts = [record(1, attempt=n, outcome="Abandoned", reason="QuorumNotReached", **mark) for n in (1, 2, 3)]
+    world.serve(history=attempts)
+    world.settle()
+    assert job_metrics(world.obj, [])["fl_federatedjob_rounds_abandoned_in_a_row", ()] == in_a_row
 
 
 def completed_with_a_queued_silo(rounds: str, **answer: bool) -> World:
