@@ -11,6 +11,7 @@ from dataclasses import replace
 import pytest
 from unit.faults.centers import Centers, Cluster
 from unit.faults.faults import Faults
+from unit.faults.server import SimulatedServer
 from unit.rounds.play import job
 
 from umbel.rounds import reasons
@@ -88,3 +89,19 @@ def test_time_in_a_queue_is_not_compute_time() -> None:
         # A center trains for 40 s, and may lose less than that at one time limit.
         assert 3 * 40 <= round(record["clientSeconds"]) <= 3 * 81
         assert record["seconds"]["train"] - record.get("idleSeconds", {}).get("train", 0) <= 3 * 81
+
+
+def test_an_attempt_that_a_queue_has_ended_is_recorded_as_excused(monkeypatch: pytest.MonkeyPatch) -> None:
+    published = set()
+    publish = SimulatedServer.publish
+
+    async def note_and_publish(server, record, state) -> None:
+        published.add((record.outcome, record.to_json().get("excused")))
+        await publish(server, record, state)
+
+    monkeypatch.setattr(SimulatedServer, "publish", note_and_publish)  # the simulated disk keeps only committed rounds
+    # With three of four updates, a round is not held open, so a center that is killed makes the attempt fail.
+    the_job = centers_job(4, rounds={"updates": 3, "quorum": 3})
+    Centers(the_job, [replace(QUEUED, queue=60.0, between_preemptions=60.0, kills=1.0)] * 4, seed=1).run(DEADLINE)
+    assert {("Committed", None), ("Abandoned", True)} <= published
+    assert ("Committed", True) not in published
