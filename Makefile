@@ -263,6 +263,7 @@ bench: .venv/.frameworks  ## measure speed and memory; see docs/reference/perfor
 
 bench-outcomes: .venv/.frameworks  ## measure the accuracy of each strategy, codec and mode with its defaults
 	$(PY) benchmarks/outcomes/outcomes.py
+	$(PY) benchmarks/outcomes/equal_steps.py
 
 bench-science: .venv/.frameworks  ## reproduce published federated learning results in simulations
 	$(PY) benchmarks/science/run.py

@@ -35,6 +35,7 @@ class Situation:
     timeout: int = 600
     batch: int = 0  # 0: as suits the images
     client: str = "networks:app"
+    steps: int = 0  # of every silo, in place of an epoch
 
 
 SITUATIONS = {
@@ -97,6 +98,7 @@ class Outcome:
     hours: float
     bytes_up: int
     notices: str
+    losses: tuple[float, ...] = ()  # on the held-out rows, after each evaluated round
 
     @property
     def remarked(self) -> bool:
@@ -129,6 +131,7 @@ def simulate(setting: dict[str, Any], situation: Situation, data: str, seed: int
         hours=sum(sum(record.seconds.values()) for record in history) / 3600,
         bytes_up=sum(record.bytes_up for record in history),
         notices=notices.getvalue(),
+        losses=tuple(row["loss"] for row in evaluated if "loss" in row),
     )
 
 

@@ -7,6 +7,7 @@ holds a quarter of its own images out, and evaluates on them.
 from __future__ import annotations
 
 import functools
+import math
 from collections.abc import Mapping
 from typing import Any
 
@@ -60,9 +61,14 @@ def _rows_by_silo(data: str, split: str, seed: int) -> list[Array]:
     shuffled = random.permutation(len(labels))
     if split == "iid":
         return np.array_split(shuffled, SILOS)
+    ends = len(labels) * UNEQUAL_SIZES.cumsum() // UNEQUAL_SIZES.sum()
     if split == "unequal":
-        ends = len(labels) * UNEQUAL_SIZES.cumsum() // UNEQUAL_SIZES.sum()
         return np.split(shuffled, ends[:-1])
+    if split == "unequal, skewed":
+        return _draw_skewed(labels, np.diff(ends, prepend=0), random)
+    if split == "unequal, sorted":  # the largest silo has five classes, and the small ones share one
+        by_label = shuffled[np.argsort(random.permutation(CLASSES)[labels[shuffled]], kind="stable")]
+        return [random.permutation(rows) for rows in np.split(by_label, ends[:-1])]
     if split == "skewed":
         parts = partition.dirichlet(labels, parts=SILOS, alpha=0.3, seed=seed)
         return [random.permutation(parts[silo]) for silo in range(SILOS)]
@@ -70,6 +76,33 @@ def _rows_by_silo(data: str, split: str, seed: int) -> list[Array]:
     shards = np.array_split(shuffled[np.argsort(labels[shuffled], kind="stable")], 2 * SILOS)
     pairs = random.permutation(2 * SILOS).reshape(SILOS, 2)
     return [random.permutation(np.concatenate([shards[first], shards[second]])) for first, second in pairs]
+
+
+def _draw_skewed(labels: Array, sizes: Array, random: np.random.Generator) -> list[Array]:
+    """From the smallest silo up, each draws its rows by a Dirichlet mix of labels. The largest gets what is left."""
+    left = np.arange(len(labels))
+    parts = []
+    for size in sizes[::-1]:
+        odds = random.dirichlet(np.full(CLASSES, 0.3))[labels[left]] + 1e-9
+        parts.append(random.permutation(random.choice(left, size, replace=False, p=odds / odds.sum())))
+        left = np.setdiff1d(left, parts[-1])
+    return parts[::-1]
+
+
+def count_epoch_steps(data: str, split: str, seed: int) -> list[int]:
+    """Returns the number of batches in each silo's epoch."""
+    return [math.ceil((len(rows) - len(rows) // 4) / BATCH[data]) for rows in _rows_by_silo(data, split, seed)]
+
+
+def _draw_batches(count: int, size: int, ctx: umbel.Context) -> list[Array]:
+    """Returns the rows of an epoch's batches, or with the config's ``steps`` of that many batches."""
+    steps = ctx.config["steps"]
+    if not steps:
+        order = ctx.generator.permutation(count)
+    else:  # as torch's RandomSampler does with num_samples
+        passes = [ctx.generator.permutation(count) for _ in range(math.ceil(steps * size / count))]
+        order = np.concatenate(passes)[: steps * size]
+    return [order[start : start + size] for start in range(0, len(order), size)]
 
 
 def _examples(ctx: umbel.Context, *, held_out: bool = False) -> tuple[Array, Array]:
@@ -179,9 +212,8 @@ class Network(umbel.Client):
         received = {name: array.copy() for name, array in parameters.items()}
         proximal = umbel.Proximal(parameters, ctx)
         optimizers = {name: Optimizer(ctx.config["optimizer"]) for name in parameters}
-        order = ctx.generator.permutation(len(labels))
         size = ctx.config["batch"] or BATCH[ctx.config["data"]]
-        batches = [order[start : start + size] for start in range(0, len(order), size)]
+        batches = _draw_batches(len(labels), size, ctx)
         with np.errstate(all="ignore"):  # some jobs diverge
             for rows in ctx.steps(batches, epochs=ctx.config["epochs"]):
                 for name, gradient in self.compute_gradients(parameters, inputs[rows], labels[rows], size).items():

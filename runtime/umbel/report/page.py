@@ -29,6 +29,7 @@ from umbel.report.silos import silos_section
 from umbel.report.units import in_bytes, in_grams, in_kwh, in_percent, in_rounds, in_seconds
 from umbel.report.validation.estimates import describe_silos
 from umbel.report.validation.sections import validation_sections
+from umbel.report.waiting import waiting_note
 from umbel.rounds import reasons
 
 OUTCOME_WORDS = {"timedOut": "timed out"}
@@ -40,6 +41,7 @@ ENDINGS = {
     reasons.BUDGET_SPENT: "The privacy budget was spent after {}.",
 }
 SECURE_AGGREGATION = "secure aggregation"  # among the settings
+MODE = "mode"  # among the settings, if the members do not wait for each other
 TENTHS = ("lowestTenth", "highestTenth")
 GATHER_SHOWN = 3  # a wait for members is shown if it took at most this many times the rest of a round
 
@@ -98,7 +100,7 @@ def render(report: Report, *, only_results: bool = False) -> str:
     ]
     if not only_results:
         sections += [
-            *(() if report.evaluation else _rounds(report.records, len(report.silos))),
+            *(() if report.evaluation else _rounds(report)),
             *(() if warned else silos),
             *(() if report.evaluation else _energy(report)),
             _settings(report.settings),
@@ -241,7 +243,8 @@ def _spreads(records: Sequence[Record]) -> Iterable[str]:
     yield section("Spread over clients", note, [*figures, f'<figure class="wide">{table(head, rows)}</figure>'])
 
 
-def _rounds(records: Sequence[Record], listed: int) -> Iterable[str]:
+def _rounds(report: Report) -> Iterable[str]:
+    records = report.records
     if not records:
         return
     labels = [str(r.round) if r.committed else f"{r.round} (attempt {r.attempt}, abandoned)" for r in records]
@@ -273,7 +276,9 @@ def _rounds(records: Sequence[Record], listed: int) -> Iterable[str]:
             figures.append(figure(title, report_charts.bars(series, labels, unit), legend, wide=True))
             note = report_charts.grouping_note(len(records))
     yield section("Rounds", note, figures)
-    yield _table(records, listed)
+    if report.settings and MODE not in report.settings:  # they are empty if the manifest is lost
+        yield from waiting_note(records)
+    yield _table(records, len(report.silos))
     yield from _clipped(records)
     if any(record.below_threshold for record in records):
         yield '<p class="note">Some metrics are withheld, since too few silos or examples are behind them.</p>'

@@ -65,6 +65,8 @@ def read_report(run: RunDirectory, job: FederatedJob, energy: Path | None) -> re
     described = dict(settings(job))
     if plan:
         described.update(simulated(plan))
+    if run.baseline.exists():
+        described[report_page.MODE] = f"baseline {run.baseline.read_text()}"
     described.update(_files(run, job, plan))
     described.update(_origin(run))
     return report_page.Report(
@@ -155,6 +157,8 @@ def _training_settings(job: FederatedJob) -> Iterator[tuple[str, str]]:
     if spec.compression.updates != "None":
         yield "encoding of updates", spec.compression.updates
     yield "silos", str(len(spec.silos or ()))
+    if spec.pool or rounds.mode == "Buffered":
+        yield report_page.MODE, f"{rounds.mode}, with a device pool" if spec.pool else rounds.mode
     yield "updates a round", f"{rounds.updates} wanted, {rounds.quorum} needed"
     yield (
         "round",
