@@ -61,6 +61,7 @@ client    run        plain      server-killed
 client    run        secure     late
 analysis  run        secure     deadline
 client    run        study      client-killed
+trainer   run        secure     client-killed
 script    run        int4       none
 script    run        int4       client-killed
 trainer   run        config     fails
@@ -158,6 +159,7 @@ POLICY = {
     "clients": ["line_client:app", "validation:*", "umbel.analytics:app"],
     "scripts": [
         *(f"{script} {{data}} ? 0.?" for script in SCRIPTS.values()),
+        "with_trainer.py {data} ? 0.? frozen",
         "with_lora.py {data} *",
         "validation.py {data}",
     ],
@@ -222,6 +224,8 @@ class Journey(NamedTuple):
         else:
             rate = "{rate}" if self.job == "config" else "0.1"
             spec["app"] = {"script": SCRIPTS[self.code], "args": ["{data}", str(rounds), rate], "sample": "sample"}
+            if self.keeps_frozen:
+                spec["app"]["args"].append("frozen")
 
     def _add_job(self, spec: Object) -> None:
         if self.job == "secure":
@@ -262,6 +266,11 @@ class Journey(NamedTuple):
         """These journeys have each kind of training code, each place, and clients that are killed."""
         trains = self.code != "analysis" and self.job != "continued"
         return trains and self.event in ("none", "client-killed", "slow-validation")
+
+    @property
+    def keeps_frozen(self) -> bool:
+        """These journeys have a frozen layer and ``send_frozen=False``. They include each place, and continued jobs."""
+        return self.code == "trainer" and self.job != "config"
 
     @property
     def lacks_a_silo(self) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import Any
 from unittest import mock
@@ -58,6 +58,7 @@ class PlayedSilo:
             round=1, metrics=["loss"], **{"kind": "train", "plain_mean": True, "wants_top": True, **task}
         )
         self.model: dict[str, Any] = {}
+        self.frozen: Mapping[str, str] = {}  # the digests of the weights that `model` lacks
         self.steps: list[Steps] = []  # of each update
         self.losses: list[float] = []
         self.remarks: set[str] = set()
@@ -89,7 +90,9 @@ class PlayedSilo:
             self._kills_within.remove(task.round)
             raise Killed
         assert not isinstance(answer, LoopReached) or self.task.kind == "initial"
-        self.model = sent or self.model
+        if isinstance(answer, LoopReached):
+            self.frozen = answer.frozen
+        self.model = {name: array for name, array in sent.items() if name not in self.frozen} or self.model
         if isinstance(answer, LoopReached | Validated):
             self.counts.add(answer.examples)
         if isinstance(answer, Trained):

@@ -142,7 +142,7 @@ from umbel.script import loop_run, weights
 model["base"] = np.ones(1)
 own = weights.TreeWeights(model)  # stands for a peft model, whose import takes seconds
 own.description = own.description._replace(frozen=["base"])
-loop_run.weights_of = lambda model: own
+loop_run.weights_of = lambda model, **options: own
 for epoch in script.rounds(range(2), model, examples=1): pass
 """)
     silo.layout = Layout(()).with_frozen({"base": frozen.digest(np.zeros(1))})

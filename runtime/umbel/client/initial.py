@@ -42,7 +42,7 @@ from umbel.sdk.call import Call
 from umbel.sdk.context import Context, changed
 from umbel.sdk.gradient_additions import GradientAdditions
 from umbel.sdk.seeding import seed_globals
-from umbel.tensors.frozen import digest
+from umbel.tensors.frozen import SCRIPT_FROZEN, digest
 from umbel.tensors.layout import DTYPES, SETTINGS, Array, is_float, matches
 from umbel.tensors.placeholder import is_placeholder
 
@@ -120,7 +120,7 @@ def make(
         raise InitialError("every weight of the model is frozen; leave something to train")
     buffers = [name for name, value in returned.items() if isinstance(value, Buffer)]
     frozen_bytes = sum({array.ctypes.data: array.nbytes for array in frozen_arrays.values()}.values())
-    frozen = {name: digest(array) for name, array in frozen_arrays.items()}
+    frozen = {name: returned[name].digest or digest(array) for name, array in frozen_arrays.items()}
     specs = {name: (a.dtype.name, a.shape) for name, a in (arrays | frozen_arrays).items() if name not in private}
     return InitialModel(
         arrays=arrays,
@@ -329,6 +329,8 @@ def main(arguments: list[str] | None = None) -> int:
             "aliases": made.aliases,
             "umbel.modules": list_modules(app, given.client, given.path),
         }
+        if isinstance(app, ScriptClient):
+            description[SCRIPT_FROZEN] = app.describe_frozen(made.frozen_bytes)
         if given.checkpoint is not None:
             by_library, expected = converted(app, given.checkpoint)
             arrays = by_library or {}

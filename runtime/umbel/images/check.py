@@ -11,7 +11,7 @@ from umbel.client.evaluation_checks import TO_EVALUATE
 from umbel.errors import CliError
 from umbel.images.builder import Builder, CodeFailed, last_line, own_fault
 from umbel.images.packages import needed_extras
-from umbel.images.probe import LAYOUT, NO_COMPILER, PROGRAM, ImageFacts
+from umbel.images.probe import CHECKPOINTED, LAYOUT, NO_COMPILER, PROGRAM, ImageFacts
 from umbel.job import FederatedJob, resolve
 from umbel.manifest.preparation import USUAL_APP, terms_of
 from umbel.server.initial_model import NO_GPU, training_of
@@ -37,6 +37,7 @@ class ImageMeasurement(NamedTuple):
     layout: Layout | None
     fault: str = ""  # of a script that the server does not have to run
     lacks_compiler: bool = False  # it has torch, but nothing for torch.compile
+    checkpointed_frozen: int = 0  # see `job_needs`
 
     @property
     def has_no_model(self) -> bool:
@@ -157,7 +158,10 @@ def measurement(printed: str) -> ImageMeasurement:
     tensors = json.loads(lines[-1]) if lines else [("all", "F32", [result.size // 4], False)]
     specs = [(name, NAMES[code], tuple(shape), buffer) for name, code, shape, buffer in tensors]
     layout = Layout.build(specs) if result.size else None
-    return ImageMeasurement(result.peak, layout, lacks_compiler=NO_COMPILER in printed.splitlines())
+    sizes = [int(line.removeprefix(CHECKPOINTED)) for line in printed.splitlines() if line.startswith(CHECKPOINTED)]
+    return ImageMeasurement(
+        result.peak, layout, lacks_compiler=NO_COMPILER in printed.splitlines(), checkpointed_frozen=sum(sizes)
+    )
 
 
 def size_warnings(job: FederatedJob, measured: ImageMeasurement) -> list[str]:
@@ -169,6 +173,6 @@ def size_warnings(job: FederatedJob, measured: ImageMeasurement) -> list[str]:
     if measured.layout is None:
         return list(filter(None, [initial.shortfall(advice.MEMORY_SETTING, advice.server_limit(job))]))
     job = resolve(job)
-    needs = job_needs(job, measured.layout)
+    needs = job_needs(job, measured.layout, checkpointed_frozen=measured.checkpointed_frozen)
     memory = max(initial, needs.server_memory, key=lambda need: need.required)
     return advice.resource_warnings(job, replace(needs, server_memory=memory))

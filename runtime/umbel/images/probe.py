@@ -29,10 +29,12 @@ from safetensors import safe_open
 from umbel.common.exit_codes import SCRIPT_FAILED
 from umbel.common.processes.popen import running_module
 from umbel.images import staging
+from umbel.tensors.frozen import ScriptFrozen
 
 PROGRAM = "program"
 STAGE = "--stage"
 LAYOUT = "layout: "
+CHECKPOINTED = "frozen bytes in checkpoints: "
 NO_COMPILER = "torch has no compiler"  # a line of its own too
 
 
@@ -69,6 +71,11 @@ def tensors_of(model: Path) -> list[tuple[str, str, list[int], bool]]:
         return [(n, file.get_slice(n).get_dtype(), file.get_slice(n).get_shape(), n in buffers) for n in names]
 
 
+def read_script_frozen(model: Path) -> ScriptFrozen:
+    with safe_open(model, "numpy") as file:
+        return ScriptFrozen.read(file.metadata() or {})
+
+
 def import_program(client: str, program: str) -> int:
     from umbel.client.loader import LoadError, load_app
     from umbel.programs.loading import load_program
@@ -101,6 +108,7 @@ def main(app: str) -> int:
         if code == 0:
             if model.exists():
                 print(LAYOUT + json.dumps(tensors_of(model)))
+                print(f"{CHECKPOINTED}{read_script_frozen(model).checkpoint_bytes}")
             if importlib.util.find_spec("torch") and not shutil.which(os.environ.get("CXX", "g++")):
                 print(NO_COMPILER)
             print(json.dumps(measure(model)))

@@ -72,6 +72,7 @@ def rounds(
     keep: Sequence[Any] = (),
     every: int = 1,
     closing: bool = False,
+    send_frozen: bool = True,
 ) -> Iterator[_Item]:
     """Yields the script's epochs, and makes rounds of them. The job ends when the scripts of its silos do.
 
@@ -85,6 +86,8 @@ def rounds(
         every: The number of items in a round. With steps as items, it is the number of steps.
         closing: Says that `exchange` is called after the loop. A job that cannot have that closing round then fails
             before any training, and not after it.
+        send_frozen: If False, the parameters of a torch module that have ``requires_grad=False`` at this call stay in
+            the silo. Every silo has to load the same values, and must never change them. Buffers are still sent.
 
     Example:
         ```python
@@ -103,8 +106,17 @@ def rounds(
     """
     if not isinstance(every, int) or every < 1:
         raise ValueError(f"umbel.script.rounds: every is {every!r}; it must be an integer, 1 or more")
+    _check_send_frozen("rounds", send_frozen)
+    if not send_frozen and isinstance(model, Mapping):
+        from umbel.script.errors import ScriptError  # imports NumPy
+
+        raise ScriptError(
+            "send_frozen=False needs a torch module, since a dict of arrays marks none as frozen; remove the argument, "
+            "and leave the frozen arrays out of the dict"
+        )
     if _run is None:
         return iter(items)
+    _run.send_frozen = send_frozen
     if closing:
         _run.closes_by = "`exchange` after the loop"
     return _run.rounds(items, model, examples, keep, every)
@@ -117,6 +129,7 @@ def attach(
     held_out: int | None = None,
     steps: int | None = None,
     keep: Sequence[Any] = (),
+    send_frozen: bool = True,
 ) -> _Item:
     """Federates the trainer's one call of ``fit`` or ``train``, and returns the trainer. Each epoch is a round.
 
@@ -130,6 +143,8 @@ def attach(
         held_out: The same for the examples of a validation.
         steps: With Hugging Face, the length of a round. The default is ``eval_steps`` if it evaluates by steps.
         keep: What has to survive a restart and is not in the trainer's checkpoint, as for `rounds`.
+        send_frozen: If False, the weights that are frozen when the training starts stay in the silo, as for `rounds`.
+            In Keras, these are the weights of layers with ``trainable = False``, except for their statistics.
 
     Example:
         >>> trainer = object()
@@ -140,6 +155,7 @@ def attach(
     for name, value in (("examples", examples), ("held_out", held_out), ("steps", steps)):
         if value is not None and (not isinstance(value, Integral) or value < 1):
             raise ValueError(f"umbel.script.attach: {name} is {value!r}; it must be an integer, 1 or more")
+    _check_send_frozen("attach", send_frozen)
     if _run is not None:
         from umbel.script import trainers
 
@@ -148,8 +164,14 @@ def attach(
         _run = trainers.TrainerRun(
             silo, is_test_silo=_role == "Evaluate", examples=examples, held_out=held_out, steps=steps, keep=keep
         )
+        _run.send_frozen = send_frozen
         trainers.attach(trainer, _run)
     return trainer
+
+
+def _check_send_frozen(function: str, value: object) -> None:
+    if not isinstance(value, bool):
+        raise ValueError(f"umbel.script.{function}: send_frozen is {value!r}; it must be True or False")
 
 
 def steps(loader: Iterable[_Item]) -> Iterable[_Item]:

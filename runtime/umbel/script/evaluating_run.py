@@ -27,7 +27,7 @@ class EvaluatingRun(LoopRun):
     def rounds(self, items: Iterable[T], model: Any, examples: int, keep: Sequence[Any], every: int) -> Iterator[T]:
         if self.started:
             raise ScriptError(SECOND_LOOP)
-        self._start(weights_of(model), examples)
+        self._start(weights_of(model, send_frozen=self.send_frozen), examples)
         client = self._client
         length = length_of(items)
         numbered = enumerate(items, 1)

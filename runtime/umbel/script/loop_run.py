@@ -74,7 +74,7 @@ class LoopRun(ScriptRun):
     def rounds(self, items: Iterable[T], model: Any, examples: int, keep: Sequence[Any], every: int) -> Iterator[T]:
         if self.started:
             raise ScriptError(SECOND_LOOP)
-        weights = weights_of(model)
+        weights = weights_of(model, send_frozen=self.send_frozen)
         self._kept = KeptObjects(keep)
         weights.check_optimizers(keep)
         self._start(weights, examples)
@@ -245,12 +245,12 @@ class LoopRun(ScriptRun):
             self._pending_restore = None
 
 
-def weights_of(model: Any) -> Weights:
+def weights_of(model: Any, *, send_frozen: bool = True) -> Weights:
     torch = sys.modules.get("torch")
     if torch and isinstance(model, torch.nn.Module):
         from umbel.script.torch_weights import TorchWeights  # imports torch
 
-        return TorchWeights(model)
+        return TorchWeights(model, send_frozen=send_frozen)
     if not isinstance(model, MutableMapping) or not model:
         raise ScriptError(f"the model is a {type(model).__name__}; give `rounds` a torch module, or a dict of arrays")
     if torch and any(isinstance(value, torch.Tensor) for value in model.values()):

@@ -108,7 +108,10 @@ class ModelDescription(NamedTuple):
 
     Attributes:
         tied: All names of each tensor. Tied weights have several.
+        frozen: The weights that stay in the silo, and are compared by their digests.
         addresses: Each tensor's ``data_ptr``, for a torch model.
+        send_frozen: The argument of `rounds` or `attach`.
+        sent_frozen: The weights that are sent, but would not be with ``send_frozen=False``.
     """
 
     shapes: Mapping[str, tuple[int, ...]]
@@ -116,6 +119,8 @@ class ModelDescription(NamedTuple):
     buffers: Collection[str] = ()
     frozen: Collection[str] = ()
     addresses: Mapping[str, int] | None = None
+    send_frozen: bool = True
+    sent_frozen: Collection[str] = ()
 
 
 class LoopReached(NamedTuple):
@@ -201,6 +206,7 @@ class EndedBadly(NamedTuple):
 
     Attributes:
         misuse: Whether Umbel has refused something that the script does, regardless of its data.
+        is_final: Whether a restart would only hide the error, since rounds that are committed may have had it too.
     """
 
     text: str
@@ -208,6 +214,7 @@ class EndedBadly(NamedTuple):
     reason: str
     exception: str
     after_loop: bool = False
+    is_final: bool = False
 
 
 Answer = LoopReached | Trained | Validated | Nothing

@@ -38,13 +38,12 @@ from umbel.errors import place_in
 from umbel.frameworks.common.model_settings import read_settings
 from umbel.script.checkpoint import KeptObjects
 from umbel.script.client_link import ClientLink
-from umbel.script.errors import ScriptError
+from umbel.script.errors import FrozenChanged, ScriptError
 from umbel.script.messages import CORRECTION, MODEL, Checkpoint, LoopReached, Nothing, TopReached, Trained, Validated
 from umbel.script.replaced_buffers import check_buffers
 from umbel.script.reported_values import ReportedValues, convert_to_floats
 from umbel.script.weights import Named, Weights
 from umbel.sdk.reported_metrics import ScriptMetrics
-from umbel.tensors import frozen
 
 T = TypeVar("T")
 
@@ -65,6 +64,8 @@ NOTICES = {
     "unsent": "the script has changed the weights after its last exchange, as by loading its best checkpoint, and "
     "the job's model lacks that change; call `exchange` once more after the loop, and leave room for that round in "
     "spec.rounds.total",
+    "unsent frozen": "the script has changed or unfrozen a frozen weight after its last exchange, and the job's model "
+    "lacks that change; to send it, remove send_frozen=False, and call `exchange` once more after the loop",
     "not closed": "the job has ended before its closing round, so its model lacks what the script has done after its "
     "loop; leave room for that round in spec.rounds.total, and do without spec.rounds.stopWhen",
 }
@@ -194,6 +195,7 @@ class ScriptRun(ABC):
         has_trained: The loop or the trainer has come to its end. After a `break`, that is not known.
         closes_by: The call or setting that will need a closing round, such as "load_best_model_at_end", if that is
             known in advance.
+        send_frozen: The argument of `rounds` or `attach`.
     """
 
     is_test_silo = False  # the silo has the role Evaluate
@@ -204,6 +206,7 @@ class ScriptRun(ABC):
         self.started = False
         self.has_trained = False
         self.closes_by = ""
+        self.send_frozen = True
         self._client = client
         self._stage = Stage.BEFORE_LOOP
         self._epoch = Epoch.TRAINING
@@ -251,7 +254,7 @@ class ScriptRun(ABC):
         self.started = True
         self._model = ScriptModel(weights, client)
         description = weights.description
-        digests = {name: frozen.digest(array) for name, array in weights.get(description.frozen)}
+        digests = weights.record_frozen()
         place = place_in(traceback.extract_stack())
         imported = list_imported_files() if client.reads_sample else ()  # only the server's record has them
         settings = read_settings(weights.model)
@@ -280,17 +283,34 @@ class ScriptRun(ABC):
         self._stage = Stage.IN_LOOP
         try:
             yield
-            self.has_trained = True
+            self._end_training()
         finally:
             self._optimizer_hooks.close()
             if self._stage is Stage.IN_LOOP:
                 self._stage = Stage.AFTER_LOOP
 
+    def _end_training(self) -> None:
+        """Raises FrozenChanged for a change that the samples of the rounds have missed."""
+        self._model.weights.check_frozen(all_values=True)
+        self.has_trained = True
+
     def end(self) -> None:
-        """Tells the client that the script has ended, with a notice if its last change of the weights was not sent."""
+        """Tells the client that the script has ended, with a notice if its last change of the weights was not sent.
+
+        Raises:
+            FrozenChanged: The script has left its loop by `break`, and a frozen weight had changed.
+        """
         self.send_closing_answer()
-        with contextlib.suppress(ScriptError):  # it may have taken the model apart
-            if self._model.has_changed():
+        try:
+            has_changed = self._model.has_changed()
+        except FrozenChanged:  # after the last round, whose check has passed
+            self._notice("unsent frozen")
+        except ScriptError:  # the script has taken the model apart
+            pass
+        else:
+            if not self.has_trained:
+                self._end_training()
+            if has_changed:
                 closed_too_late = self._stage is Stage.CLOSED and self._client.task.kind == "finish"
                 self._notice("not closed" if closed_too_late else "unsent")
         self._client.send(Nothing(ended=True, late_report=self._has_late_report))
@@ -380,7 +400,7 @@ class ScriptRun(ABC):
 
     def _run_closing_round(self, metrics: Mapping[str, float]) -> None:
         """Sends what the script has made of its weights since its loop, such as its best ones."""
-        self.has_trained = True
+        self._end_training()
         self._stage = Stage.CLOSED
         self._epoch = Epoch.EXCHANGED
         if self._closed_before_restart:

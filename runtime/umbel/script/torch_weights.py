@@ -11,7 +11,8 @@ import torch
 from umbel.frameworks.torch.loss_weights import compare_with_checkpoint, find_loss_weights, select_kept
 from umbel.frameworks.torch.optimizer_steps import OptimizerSteps
 from umbel.frameworks.torch.tensors import as_received, as_sent, group_tied_names, refuse_sharded, unwrapped_state_dict
-from umbel.script.errors import ScriptError
+from umbel.script.errors import FrozenChanged, ScriptError
+from umbel.script.frozen_check import Probe, sample_index
 from umbel.script.messages import ModelDescription, ScriptTask
 from umbel.script.weights import Named, Weights
 from umbel.sdk.context import Context, call_of
@@ -24,11 +25,12 @@ class TorchWeights(Weights):
     """A module's parameters and buffers, by the names that they have at the start of the loop.
 
     A tensor with infinities, such as a mask, cannot be averaged, so it stays in the silo. So do the frozen weights of
-    a peft model, also inside another module, unless the job's model has them. Other frozen weights are sent, because
-    the script may train them later. The class weights of a loss keep the silo's values; see `loss_weights`.
+    a peft model, also inside another module, unless the job's model has them. Other frozen weights stay only with
+    ``send_frozen=False``, because the script may train them later. The class weights of a loss keep the silo's values;
+    see `loss_weights`.
     """
 
-    def __init__(self, module: torch.nn.Module) -> None:
+    def __init__(self, module: torch.nn.Module, *, send_frozen: bool = True) -> None:
         refuse_sharded(module, "is sharded, which a script's model cannot be; use `federate` with `parallel`")
         if isinstance(module, torch.nn.parallel.DistributedDataParallel):
             module = module.module
@@ -40,12 +42,16 @@ class TorchWeights(Weights):
         self._received: dict[str, torch.Tensor] = {}  # the job's values of the tensors in `own_names`
         parameters = set(module.parameters())
         in_peft = {weight for part in module.modules() if hasattr(part, "peft_config") for weight in part.parameters()}
+        untrained = {name for name, tensor in tensors.items() if tensor in parameters and not tensor.requires_grad}
+        frozen = {name for name in untrained if not send_frozen or tensors[name] in in_peft}
         self.description = ModelDescription(
             shapes={name: _get_sent_shape(tensor) for name, tensor in tensors.items()},
             tied=group_tied_names(tensors),
             buffers={name for name, tensor in tensors.items() if tensor not in parameters},
-            frozen={name for name, tensor in tensors.items() if tensor in in_peft and not tensor.requires_grad},
+            frozen=frozen,
             addresses={name: tensor.data_ptr() for name, tensor in tensors.items()},
+            send_frozen=send_frozen,
+            sent_frozen=untrained - frozen,
         )
 
     def keep_own_values(self, local_parameters: Sequence[str]) -> None:
@@ -76,12 +82,22 @@ class TorchWeights(Weights):
             sent |= {tensors[name] for name in self._dtypes}
         for name, tensor in current.items():
             if tensor.requires_grad and tensor not in sent:
+                if name in self.description.frozen and not self.description.send_frozen:
+                    raise FrozenChanged(name, "has been unfrozen")
                 raise ScriptError(f"{name!r} is trained, but is not in the job's model; set it up before `rounds`")
         return tensors
 
     def _get(self, names: Collection[str]) -> Named:
         tensors = self._find_tensors()
         return ((name, as_sent(self._received.get(name, tensors[name]))) for name in names)
+
+    def _probe(self, names: Collection[str]) -> Iterator[tuple[str, Probe]]:
+        tensors = self._find_tensors()
+        for name in names:
+            tensor = tensors[name]
+            # Autograd's counter has no public name. It misses writes through `.data`, and inference tensors lack it.
+            writes = 0 if tensor.is_inference() else tensor._version
+            yield name, Probe(as_sent(tensor.detach()[sample_index(tensor.shape)]), tensor.requires_grad, writes)
 
     def _set(self, arrays: Named) -> None:
         tensors = self._find_tensors()

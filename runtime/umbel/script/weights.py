@@ -12,8 +12,10 @@ import numpy as np
 import xxhash
 
 from umbel.script.errors import ScriptError
+from umbel.script.frozen_check import FrozenCheck, Probe
 from umbel.script.messages import ModelDescription, ScriptTask
 from umbel.sdk.reported_metrics import Remark
+from umbel.tensors import frozen
 from umbel.tensors.layout import is_float
 
 Named = Iterable[tuple[str, Any]]  # NumPy arrays with their names
@@ -35,6 +37,7 @@ class Weights(ABC):
     own_names: Collection[str] = ()  # `set` leaves these tensors alone, and `get` returns what `set` was given
     narrowed = ""  # see `Trained`
     _dtypes: Mapping[str, np.dtype[Any]] = {}  # those of the job's model, by name; empty before the first `set`
+    _frozen_check: FrozenCheck | None = None  # with send_frozen=False, after `record_frozen`
 
     @abstractmethod
     def _get(self, names: Collection[str]) -> Named: ...
@@ -42,8 +45,35 @@ class Weights(ABC):
     @abstractmethod
     def _set(self, arrays: Named) -> None: ...
 
+    def _probe(self, names: Collection[str]) -> Iterable[tuple[str, Probe]]:
+        """Only a framework that has frozen weights needs this."""
+        raise NotImplementedError
+
+    def record_frozen(self) -> dict[str, str]:
+        """Returns the digests of the frozen weights, and remembers them for `check_frozen`. Call it before `set`."""
+        digests = {name: frozen.digest(array) for name, array in self.get(self.description.frozen)}
+        if digests and not self.description.send_frozen:
+            self._frozen_check = FrozenCheck(digests, self._probe, self._get)
+        return digests
+
+    def check_frozen(self, *, all_values: bool = False) -> None:
+        """Raises FrozenChanged if the script has changed a weight that ``send_frozen=False`` keeps in the silo.
+
+        Args:
+            all_values: Whether to read every value, and not only a sample.
+        """
+        if self._frozen_check is None or not self._dtypes:
+            return
+        # A private parameter may change. It is among the loaded tensors, under at least one of its names.
+        not_loaded = [names[0] for names in self.description.tied if self._dtypes.keys().isdisjoint(names)]
+        self._frozen_check.check(
+            [name for name in not_loaded if name in self.description.frozen], all_values=all_values
+        )
+
     def get(self, names: Collection[str] = ()) -> Iterator[tuple[str, Any]]:
         """Yields these tensors, or else those of the job's model. Raises ScriptError if one no longer fits it."""
+        if not names:
+            self.check_frozen()
         for name, array in self._get(names or self._dtypes):
             first = self.description.shapes[name]
             if array.shape != first:

@@ -87,9 +87,14 @@ class Buffer:
 
 @dataclass(frozen=True, slots=True)
 class Frozen:
-    """An array of the model that no silo trains. It is never sent: each silo makes its own with `initial`."""
+    """An array of the model that no silo trains. It is never sent: each silo makes its own with `initial`.
+
+    Attributes:
+        digest: That of the values, if it is known already. The array then has to give only the type and the shape.
+    """
 
     array: Any
+    digest: str = ""
 
 
 class Tensors(dict[str, Any]):

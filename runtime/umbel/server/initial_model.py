@@ -33,7 +33,7 @@ from umbel.sizing.job import PROCESS_BYTES
 from umbel.sizing.machine import container_limit
 from umbel.sizing.need import MIB
 from umbel.tensors.checkpoint_names import more_layers, untied, without_prefix
-from umbel.tensors.frozen import digest
+from umbel.tensors.frozen import ScriptFrozen, digest
 from umbel.tensors.layout import SETTINGS, WRAPPERS, Array, Layout, is_float
 
 OF_SCRIPT = "umbel.initial"  # in the metadata of a file of `umbel initial`
@@ -96,6 +96,7 @@ class LoadedModel:
     of_script: str = ""  # in a file of `umbel initial`: what `made_with` has returned
     settings: str = ""  # as in `Layout`
     modules: Sequence[str] = ()  # the files in the job's folder that the app has imported
+    script_frozen: ScriptFrozen = field(default_factory=ScriptFrozen)
 
     def layout(self, names: Iterable[str]) -> Layout:
         """Returns the job's layout of these tensors. Packing converts them, so no second model is held in memory."""
@@ -155,7 +156,20 @@ async def initial_model(
             raise
         if model.warning:
             print(f"umbel: {model.warning}", file=sys.stderr)
-        return model
+        if app is None:
+            return model
+        _check_frozen_stay(model, app)
+        return replace(model, script_frozen=app.script_frozen)
+
+
+def _check_frozen_stay(model: LoadedModel, app: LoadedModel) -> None:
+    """Raises InitialModelError if the file would make the job send a weight despite ``send_frozen=False``."""
+    sent = sorted(model.arrays.keys() & app.frozen.keys())
+    if sent and not app.script_frozen.send_frozen:
+        raise InitialModelError(
+            f"{model_uri.INITIAL}: would replace the frozen weight {sent[0]!r}, which send_frozen=False keeps in the "
+            "silos; load the file in the script and remove spec.model.initial, or remove that argument"
+        )
 
 
 def made_with(job: FederatedJob) -> str:
@@ -434,6 +448,7 @@ def read_safetensors(path: Path) -> LoadedModel:
     file_model = replace(
         file_model, expected=metadata.get("umbel.expected") == "true", of_script=metadata.get(OF_SCRIPT, "")
     )
+    file_model = replace(file_model, script_frozen=ScriptFrozen.read(metadata))
     return replace(file_model, columns=names.features) if COLUMNS in metadata else file_model
 
 

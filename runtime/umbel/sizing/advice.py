@@ -7,6 +7,9 @@ from collections.abc import Iterator
 
 from umbel.errors import UmbelError
 from umbel.job import FederatedJob
+from umbel.manifest.checks.compatibility import CONFLICTS
+from umbel.manifest.checks.compatibility import SPOOL as SPOOL_SETTING
+from umbel.manifest.checks.privacy_conflicts import EXCLUSIONS
 from umbel.manifest.fields.kubernetes import SILO_MEMORY, SILO_VOLUME, Resources
 from umbel.manifest.fields.quantity import parse
 from umbel.sizing import machine, silo
@@ -35,7 +38,7 @@ def resource_warnings(job: FederatedJob, needs: JobNeeds) -> list[str]:
         volume = needs.silo.volume
         setting = f"{silo.VOLUME_SETTING}, if it is not set"
         if spec.app.script:
-            volume = silo.with_checkpoints(volume, silo.TRAINER_COPIES * needs.transfers.exact)
+            volume = silo.with_checkpoints(volume, needs.trainer_checkpoint)
             setting += " (assuming the checkpoints of a trainer with AdamW)"
         shortfalls.append(volume.shortfall(setting, int(parse(SILO_VOLUME))))
     return [line for line in shortfalls if line]
@@ -79,6 +82,16 @@ def check_server(job: FederatedJob, layout: Layout, space: float) -> str:
 
 def _server_shortfalls(job: FederatedJob, needs: JobNeeds, memory: float, space: float) -> list[str]:
     of_memory = needs.server_memory.shortfall(MEMORY_SETTING, memory)
-    if of_memory and job.spec.server.spool != "Encrypted":
+    if of_memory and _could_add_spool(job):
         of_memory += SPOOL
     return [of_memory, needs.server_volume.shortfall(VOLUME_SETTING, space)]
+
+
+def _could_add_spool(job: FederatedJob) -> bool:
+    """Whether the job has no spool, and nothing that is incompatible with one."""
+    spec = job.spec
+    excluding = [rule.setting for rule in EXCLUSIONS if rule.protection is SPOOL_SETTING]
+    excluding += [rule.protection for rule in EXCLUSIONS if rule.setting is SPOOL_SETTING]
+    strategies = [name for conflict in CONFLICTS if conflict.setting is SPOOL_SETTING for name in conflict.strategies]
+    is_excluded = spec.strategy.name in strategies or any(setting.holds(spec) for setting in excluding)
+    return not (is_excluded or SPOOL_SETTING.holds(spec))

@@ -18,7 +18,7 @@ from umbel.secure_aggregation.update_words import count_words
 from umbel.sizing import buffers, kernels
 from umbel.sizing.need import MIB, Need
 from umbel.sizing.round_time import RoundWork
-from umbel.sizing.silo import ADAMW_COPIES, SiloNeeds, silo_needs, state_bytes
+from umbel.sizing.silo import ADAMW_COPIES, TRAINER_COPIES, SiloNeeds, silo_needs, state_bytes
 from umbel.sizing.spare_memory import Demand, SpareMemory, divide_spare_memory
 from umbel.tensors import codecs
 from umbel.tensors.layout import FRAME_BYTES, HALVES, Layout
@@ -76,9 +76,10 @@ class JobNeeds:
     silo: SiloNeeds
     transfers: Transfers
     work: RoundWork
+    trainer_checkpoint: int  # the bytes of one checkpoint of a script's trainer, with AdamW
 
 
-def job_needs(job: FederatedJob, layout: Layout, ranks: int = 0) -> JobNeeds:
+def job_needs(job: FederatedJob, layout: Layout, ranks: int = 0, *, checkpointed_frozen: int = 0) -> JobNeeds:
     """Estimates the resource needs of a resolved job, under the manifest's memory limit.
 
     A custom strategy class is not imported, and counts as FedAvg. Its own state is not included.
@@ -86,6 +87,7 @@ def job_needs(job: FederatedJob, layout: Layout, ranks: int = 0) -> JobNeeds:
     Args:
         layout: The shared model's layout.
         ranks: The number of ranks per silo. Defaults to the most that the manifest requests.
+        checkpointed_frozen: The bytes of the frozen weights that the layout lacks, but a trainer saves.
     """
     sizes = _ArraySizes(job.over(), layout)
     silo = silo_needs(
@@ -102,7 +104,8 @@ def job_needs(job: FederatedJob, layout: Layout, ranks: int = 0) -> JobNeeds:
     optional = spare.transfer_bytes + kernels.SERVER_BYTES * bool(demand.kernels)
     memory = Need(sizes.server_memory().least, demand.required + optional, optional)
     work = sizes.round_work(server_fuses=bool(demand.kernels), silo_fuses=bool(silo.memory.optional))
-    return JobNeeds(memory, sizes.server_volume(), silo, sizes.transfers(spare), work)
+    trainer_checkpoint = TRAINER_COPIES * sizes.model + checkpointed_frozen
+    return JobNeeds(memory, sizes.server_volume(), silo, sizes.transfers(spare), work, trainer_checkpoint)
 
 
 def server_demand(job: FederatedJob, layout: Layout) -> Demand:

@@ -4,14 +4,48 @@ which is checked by digests."""
 from __future__ import annotations
 
 import glob
-from collections.abc import Iterable, Mapping
+import json
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import NamedTuple
 
 import numpy as np
 import xxhash
 
-from umbel.tensors.layout import Array
+from umbel.tensors.layout import Array, Layout
 
 REMEDY = "give every silo the same ones, or freeze them in `train` instead, so that they are sent"
+SCRIPT_FROZEN = "umbel.script_frozen"  # in the metadata of what `initial` writes: a `ScriptFrozen`, as a JSON list
+
+
+class ScriptFrozen(NamedTuple):
+    """What a script does with its frozen weights, for the checks and estimates before a job.
+
+    Attributes:
+        send_frozen: The argument of `umbel.script.rounds` or `attach`.
+        sent: The weights that are sent, but would not be with ``send_frozen=False``.
+        checkpoint_bytes: The size of the weights that stay in the silo, but are in each checkpoint of a trainer.
+    """
+
+    send_frozen: bool = True
+    sent: Sequence[str] = ()
+    checkpoint_bytes: int = 0
+
+    @classmethod
+    def read(cls, metadata: Mapping[str, str]) -> ScriptFrozen:
+        return cls(*json.loads(metadata.get(SCRIPT_FROZEN, "[]")))
+
+
+def describe_sent(layout: Layout, sent_frozen: Collection[str]) -> str:
+    """Returns a notice if these frozen weights of a script are most of the layout's bytes, and otherwise ""."""
+    names = set(sent_frozen)
+    frozen_bytes = sum(tensor.nbytes for tensor in layout.tensors if tensor.name in names)
+    total = sum(tensor.nbytes for tensor in layout.tensors)
+    if 2 * frozen_bytes <= total:
+        return ""
+    return (
+        f"{frozen_bytes:,} of the model's {total:,} bytes are frozen weights, which are sent in every round; if the "
+        "script loads them itself and never changes them, pass send_frozen=False to `rounds` or `attach`"
+    )
 
 
 def digest(array: Array) -> str:

@@ -12,9 +12,12 @@ import problem  # noqa: E402
 
 from umbel import script  # noqa: E402
 
-data, epochs, rate = sys.argv[1:]
+data, epochs, rate, *options = sys.argv[1:]
 train, held_out = problem.halves(data, script.data())
-model = keras.Sequential([keras.Input([1]), keras.layers.Dense(1, kernel_initializer="zeros", name="line")])
+layers = [keras.layers.Dense(1, kernel_initializer="zeros", name="line")]
+if "frozen" in options:  # this layer passes its input on unchanged
+    layers.insert(0, keras.layers.Dense(1, kernel_initializer="ones", trainable=False, name="backbone"))
+model = keras.Sequential([keras.Input([1]), *layers])
 model.compile(keras.optimizers.SGD(float(rate), momentum=0.5), "mse")
 
 
@@ -27,7 +30,7 @@ class Events(keras.callbacks.Callback):
         problem.reach(data, f"validation-{self.round}")
 
 
-script.attach(model)
+script.attach(model, send_frozen="frozen" not in options)
 model.fit(
     train[:, :1],
     train[:, 1],

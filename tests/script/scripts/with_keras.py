@@ -17,6 +17,8 @@ rates = []
 
 def watch(epoch, logs):
     rates.append(float(model.optimizer.learning_rate))
+    if epoch == 2 and "decays" in features:
+        layers[0].kernel.assign(np.ones((3, 8)))
     if epoch == 2 and (data / "dies").exists():
         (data / "dies").unlink()
         os._exit(9)
@@ -29,11 +31,15 @@ layers = [keras.layers.Dense(8, "tanh", name="inner"), keras.layers.Dropout(0.1)
 if "adapted" in features:
     layers.insert(0, keras.layers.Normalization(name="scale"))
     layers[0].adapt(train[:, :3])
+if "frozen" in features:
+    layers.insert(1, keras.layers.BatchNormalization(name="norm"))
+    layers[0].trainable = layers[1].trainable = False
 model = keras.Sequential(layers, name="net")
 model.compile(keras.optimizers.Adam(0.1, use_ema="ema" in features, ema_momentum=0.8), "mse")
 callbacks = {
     "stopping": keras.callbacks.EarlyStopping(patience=3, restore_best_weights=True),
     "plateau": keras.callbacks.ReduceLROnPlateau(factor=0.5, patience=1),
+    "unfreezes": keras.callbacks.LambdaCallback(on_epoch_end=lambda *_: setattr(layers[0], "trainable", True)),
     "ema": keras.callbacks.SwapEMAWeights(),
     "own-metric": keras.callbacks.EarlyStopping("loss"),
 }
@@ -42,7 +48,7 @@ validation = (
     {"validation_split": 0.5} if "split" in features else {"validation_data": (held_out[:, :3], held_out[:, 3])}
 )
 rows = rows if "split" in features else train
-script.attach(model, held_out=8 if "declared" in features else None)
+script.attach(model, held_out=8 if "declared" in features else None, send_frozen="local" not in features)
 model.fit(
     rows[:, :3], rows[:, 3], 8, 6, 0, chosen, validation_steps=1 if "uncounted" in features else None, **validation
 )

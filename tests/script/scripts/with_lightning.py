@@ -24,6 +24,7 @@ class Regressor(pl.LightningModule):
         self.rate = 0.1
         self.batch_size = 8
         self.backbone = torch.nn.Sequential(torch.nn.Linear(3, 8), torch.nn.Tanh(), torch.nn.Dropout(0.1))
+        self.backbone.requires_grad_("frozen" not in features)
         self.head = torch.nn.Linear(8, 1)
 
     def train_dataloader(self):
@@ -98,7 +99,7 @@ trainer = pl.Trainer(
     **{key: value for name in features for key, value in settings.get(name, {}).items()},
     **quiet,
 )
-script.attach(trainer, examples=32 if "stream" in features else None)
+script.attach(trainer, examples=32 if "stream" in features else None, send_frozen="local" not in features)
 loader = DataLoader(Stream(), 8) if "stream" in features else DataLoader(train, 8, shuffle="ordered" not in features)
 loaders = () if "batch-finder" in features else (loader, DataLoader(held_out, 12))  # it needs those of the module
 trainer.fit(module := Regressor(), *loaders)

@@ -20,6 +20,7 @@ class Regressor(torch.nn.Module):
         self.layers = torch.nn.Sequential(
             torch.nn.Linear(3, 8), torch.nn.Tanh(), torch.nn.Dropout(0.1), torch.nn.Linear(8, 1)
         )
+        self.layers[0].requires_grad_("frozen" not in features)
 
     def forward(self, x, labels):
         if self.training:
@@ -73,7 +74,10 @@ trainer = transformers.Trainer(
     Regressor(), arguments, train_dataset=dataset, eval_dataset=held_out, callbacks=callbacks
 )
 script.attach(
-    trainer, examples=32 if "stream" in features else None, steps=3 if "inner-validation" in features else None
+    trainer,
+    examples=32 if "stream" in features else None,
+    steps=3 if "inner-validation" in features else None,
+    send_frozen="local" not in features,
 )
 trainer.train()
 np.savez("result.npz", rates=rates, **{name: tensor.numpy() for name, tensor in trainer.model.state_dict().items()})

@@ -109,6 +109,31 @@ def test_a_billion_weights_outgrow_every_default_and_fit_with_the_advice() -> No
     assert advice.resource_warnings(raised, needs) == [lines[3]], "a manifest cannot see the site files"
 
 
+@pytest.mark.parametrize(
+    ("spec", "names_spool"),
+    [
+        ({}, True),
+        ({"privacy": {"secureAggregation": "Everyone"}}, False),
+        ({"rounds": {"mode": "Buffered"}}, False),
+        ({"strategy": {"name": "Median"}, "privacy": {"allowIndividualRelease": True}}, False),
+    ],
+)
+def test_the_spool_is_advised_only_to_a_job_that_may_have_it(spec: dict[str, object], names_spool: bool) -> None:
+    large = job(**spec)
+    of_memory = advice.resource_warnings(large, job_needs(large, bfloat16(1)))[0]
+    assert of_memory.startswith(advice.MEMORY_SETTING)
+    assert ("spool" in of_memory) == names_spool
+
+
+def test_a_silos_volume_has_room_for_the_frozen_weights_that_a_trainer_saves() -> None:
+    """A silo stores four checkpoints, so a backbone of 300 MiB exceeds the default volume of 1 GiB."""
+    probe = job(app={"script": "train.py"})
+    head = bfloat16(0.00001)
+    assert advice.resource_warnings(probe, job_needs(probe, head)) == []
+    (warning,) = advice.resource_warnings(probe, job_needs(probe, head, checkpointed_frozen=300 * MIB))
+    assert warning.startswith("state.size")
+
+
 def test_a_server_that_may_fit_only_gets_a_warning(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     container(tmp_path, monkeypatch, "0::/", {"memory.max": 300 * MIB})
     assert "but has 300Mi; raise it to 1Gi" in advice.check_server(job(), bfloat16(0.01), GIB)

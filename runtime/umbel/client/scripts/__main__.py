@@ -27,6 +27,7 @@ from umbel.common.processes import lifeline, scheduler
 from umbel.errors import described, place_of
 from umbel.script.checkpoint import NotSaved
 from umbel.script.client_link import ClientLink
+from umbel.script.errors import FrozenChanged
 from umbel.script.evaluating_run import EvaluatingRun
 from umbel.script.loop_run import LoopRun
 from umbel.script.messages import EndedBadly
@@ -89,7 +90,11 @@ def main() -> int:
     if run is None or not run.started:  # `attach` replaces it
         silo.send(EndedBadly(NO_LOOP.format(os.path.basename(file)), True, CODE, ""))
         return 1
-    run.end()
+    try:
+        run.end()
+    except FrozenChanged as error:  # no line of the script is running
+        silo.send(_failed(error, os.path.basename(file))._replace(text=f"{os.path.basename(file)}: {error}"))
+        return 1
     return 0
 
 
@@ -127,7 +132,8 @@ def _failed(error: BaseException, name: str) -> EndedBadly:
     if isinstance(error, NotSaved):
         return EndedBadly(str(error), False, failure.reason, failure.exception)
     if isinstance(error, Unsupported):
-        return EndedBadly(f"{place_of(error) or name}: {error}", True, failure.reason, failure.exception)
+        text = f"{place_of(error) or name}: {error}"
+        return EndedBadly(text, True, failure.reason, failure.exception, is_final=isinstance(error, FrozenChanged))
     if isinstance(error, BdbQuit):
         text = f"{name} was ended by its debugger; remove breakpoint(), or debug a silo: umbel run JOB --silo NAME"
         return EndedBadly(text, False, failure.reason, BdbQuit.__name__)

@@ -21,7 +21,7 @@ import numpy as np
 
 from umbel.client.environment.user_process import StartedBy, UserProcess
 from umbel.client.reporting import first_task
-from umbel.client.scripts.process import ScriptProcess
+from umbel.client.scripts.process import FinalError, ScriptProcess
 from umbel.client.scripts.start import ScriptStart, SharedModel
 from umbel.client.storage import checkpoints
 from umbel.client.storage.tensor_files import DamagedState
@@ -37,6 +37,7 @@ from umbel.script.messages import (
     Answer,
     Checkpoint,
     LoopReached,
+    ModelDescription,
     Nothing,
     RankPlace,
     ScriptTask,
@@ -60,6 +61,7 @@ from umbel.sdk.call import ScriptJob
 from umbel.sdk.context import Context, call_of, changed
 from umbel.sdk.reported_metrics import Remark
 from umbel.sdk.step_counter import StepCounter
+from umbel.tensors.frozen import ScriptFrozen, describe_sent
 from umbel.tensors.layout import matches
 from umbel.tensors.placeholder import is_placeholder
 
@@ -113,6 +115,7 @@ class ScriptClient(Client):
         self._waits_before_loop = False  # it has resumed at the top of a round, and has had no training since
         self._validates_initial = False  # the last task was the evaluation of the initial model
         self._resumed = False
+        self._final_error: FinalError | None = None
         self.lost_rounds = 0  # at the last training; see `count_lost_rounds`
         self.checkpoint: Path | None = None  # the folder that the script has written last, or resumes from
         self._temporary: Path | None = None  # the folder of checkpoints to which no state refers
@@ -132,13 +135,22 @@ class ScriptClient(Client):
     def initial(self, ctx: Context) -> Tensors:
         """Runs the script on the sample, up to its loop. A silo's own initial model could reveal its data."""
         arrays = Tensors()
-        process = self._ask_on_sample(ScriptTask("initial"), ctx, arrays.__setitem__)
+
+        def take(started: LoopReached, name: str, array: Any) -> None:
+            if name not in started.frozen or self._is_in_job(started.model, name, ctx):
+                arrays[name] = array
+            else:  # only the type and the shape are kept, so that this process holds no copy of a backbone
+                stand_in = np.broadcast_to(np.zeros((), array.dtype), array.shape)
+                arrays[name] = Frozen(stand_in, started.frozen[name])
+
+        process = self._ask_on_sample(ScriptTask("initial"), ctx, take)
         model = process.started.model
         self._initial = model
         self._has_trainer = process.started.has_trainer
         arrays |= {name: Buffer(arrays[name]) for name in model.buffers}
-        sent = {name for names in model.tied if any(name in self.stored for name in names) for name in names}
-        arrays |= {name: Frozen(arrays[name]) for name in model.frozen if name not in sent}
+        for names in model.tied:
+            if isinstance(arrays[names[0]], Frozen):
+                arrays |= dict.fromkeys(names, arrays[names[0]])
         arrays.tied = [names for names in model.tied if len(names) > 1]
         arrays.addresses = model.addresses or {}
         arrays.settings = process.started.settings
@@ -146,22 +158,36 @@ class ScriptClient(Client):
         self.imported = process.started.imported
         return arrays
 
+    def _is_in_job(self, model: ModelDescription, name: str, ctx: Context) -> bool:
+        """Whether the values of a frozen weight are needed, since it is private or a stopped simulation has sent it."""
+        names = next(names for names in model.tied if name in names)
+        return any(alias in self.stored or matches(alias, call_of(ctx).local_parameters) for alias in names)
+
+    def describe_frozen(self, frozen_bytes: int) -> ScriptFrozen:
+        """Call it after `initial`, with the size of the frozen weights that it has returned."""
+        model = self._initial
+        is_checkpointed = self._has_trainer and not model.send_frozen
+        return ScriptFrozen(model.send_frozen, sorted(model.sent_frozen), frozen_bytes if is_checkpointed else 0)
+
     def use_model(self, ctx: Context, function: Callable[[Any], None]) -> None:
         """Runs the script as `initial` does, and calls ``function`` with its `Weights` in the script's process."""
-        self._ask_on_sample(ScriptTask("initial", use_model=function), ctx, lambda name, array: None)
+        self._ask_on_sample(ScriptTask("initial", use_model=function), ctx, lambda *_: None)
 
-    def _ask_on_sample(self, task: ScriptTask, ctx: Context, take: Callable[[str, Any], None]) -> ScriptProcess:
+    def _ask_on_sample(
+        self, task: ScriptTask, ctx: Context, take: Callable[[LoopReached, str, Any], None]
+    ) -> ScriptProcess:
         """Returns the process, which is closed."""
         sample = self._folder / self._command.sample
         if not sample.exists():
             raise Unsuitable(f"spec.app.sample: there is no {sample}; name it relative to the manifest's folder")
         try:
             with contextlib.closing(self._start(sample, ctx, UserProcess(StartedBy.SERVER), None)) as process:
-                process.ask(task, {}, take, StepCounter())
+                take_array = partial(take, process.started)
+                process.ask(task, {}, take_array, StepCounter())
                 # A script without a loop runs to its end, so that a second `report` is found before the job starts.
                 if reported := process.started.reported:
                     own = {name: float(value) for name, value in reported.metrics.items()}
-                    process.ask(ScriptTask("finish", metrics=list(own), published=own), {}, take, StepCounter())
+                    process.ask(ScriptTask("finish", metrics=list(own), published=own), {}, take_array, StepCounter())
         except Unsupported as error:
             raise Unsuitable(f"spec.app.script: {error}") from None
         return process
@@ -203,8 +229,11 @@ class ScriptClient(Client):
         started = self._started or self._ensure_process(ctx).started
         job = call_of(ctx).job
         if job is not None:
-            _check_model(started, job)
+            shapes = started.model.shapes
+            private = {name: shape for name, shape in shapes.items() if matches(name, job.local_parameters)}
+            _check_model(started, job, private | {tensor.name: tuple(tensor.shape) for tensor in job.model.tensors})
             call_of(ctx).report.remarks = self._pending_remarks  # so that they are shown before round 1
+            _remark_on_sent_frozen(started, ctx)
         return started.examples
 
     def fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
@@ -276,6 +305,8 @@ class ScriptClient(Client):
 
     def _ask(self, task: ScriptTask, parameters: dict[str, Any], ctx: Context) -> Answer:
         """Passes a task to the script. After any failure its process is closed, so that the next task resumes."""
+        if self._final_error:
+            raise self._final_error.with_traceback(None)
         try:
             try:
                 return self._resume_and_ask(task, parameters, ctx, None)
@@ -284,7 +315,9 @@ class ScriptClient(Client):
                 self._version = -1
                 self._pending_remarks = call_of(ctx).report.remarks
                 return self._resume_and_ask(task, parameters, ctx, Checkpoint(restart.folder, at_top=True))
-        except BaseException:
+        except BaseException as error:
+            if isinstance(error, FinalError):
+                self._final_error = error
             self.close()
             raise
 
@@ -318,8 +351,8 @@ class ScriptClient(Client):
         call_of(ctx).report.remarks = self._pending_remarks
         self._pending_remarks = ()
         if self._version < 0:
-            _check_layout(process.started, {name: array.shape for name, array in parameters.items()})
-            _check_frozen(process.started, dict(_get_job(ctx).model.frozen))
+            _check_model(process.started, _get_job(ctx), {name: array.shape for name, array in parameters.items()})
+            _remark_on_sent_frozen(process.started, ctx)
         self._use_own_private(process, parameters, ctx)
         self._version = version
         self._resumed = self._resumed or resumes
@@ -482,15 +515,46 @@ def _is_plain_mean(ctx: Context) -> bool:
     return strategies.has(ctx.strategy, Trait.PLAIN_MEAN) and whole_step and not _get_job(ctx).keeps_residuals
 
 
-def _check_model(started: LoopReached, job: ScriptJob) -> None:
+def _remark_on_sent_frozen(started: LoopReached, ctx: Context) -> None:
+    notice = describe_sent(_get_job(ctx).model, started.model.sent_frozen)
+    if notice and ctx.role != "Evaluate":
+        call_of(ctx).report.add(Remark("sent frozen", notice))
+
+
+def _check_model(started: LoopReached, job: ScriptJob, shapes: Mapping[str, tuple[int, ...]]) -> None:
     """Checks that the script's model has the layout and the frozen weights of the job's model.
+
+    Args:
+        shapes: Those of the job's shared and private tensors.
 
     Raises:
         OtherModel: The models differ.
     """
-    private = {name: shape for name, shape in started.model.shapes.items() if matches(name, job.local_parameters)}
-    _check_layout(started, private | {tensor.name: tuple(tensor.shape) for tensor in job.model.tensors})
+    _check_send_frozen(started, job)
+    _check_layout(started, shapes)
     _check_frozen(started, dict(job.model.frozen))
+
+
+def _check_send_frozen(started: LoopReached, job: ScriptJob) -> None:
+    """Checks that the script and the job agree on which weights stay in the silo.
+
+    Raises:
+        OtherModel: One of them sends a weight that the other keeps.
+    """
+    model = started.model
+    sent_by_job = [tensor.name for tensor in job.model.tensors if tensor.name in model.frozen]
+    if sent_by_job and not model.send_frozen:
+        raise OtherModel(
+            f"{started.place}: send_frozen=False keeps {sent_by_job[0]!r} in the silo, but the job sends it; a job "
+            "that has begun cannot change that argument, and a file in spec.model.initial must not replace frozen "
+            "weights: remove the argument, or start a new job whose script loads them"
+        )
+    sent_by_script = [name for name, _ in job.model.frozen if name in model.shapes and name not in model.frozen]
+    if sent_by_script:
+        raise OtherModel(
+            f"{started.place}: the job keeps the frozen weight {sent_by_script[0]!r} in the silos, but this script "
+            "would send it; freeze it before the training starts, and pass send_frozen=False if the job began with that"
+        )
 
 
 def _check_frozen(started: LoopReached, digests: Mapping[str, str]) -> None:

@@ -45,6 +45,10 @@ END_SECONDS = 30.0  # for the exit handlers of a script that has come to its end
 LOG = "script.log"
 
 
+class FinalError(Unsuitable):
+    """An error after which the script must not be started again; see `EndedBadly`."""
+
+
 class ScriptProcess:
     """A script that has reached its loop. Raises ScriptFailed or Unsuitable if it does not, as `ask` does later.
 
@@ -178,7 +182,8 @@ class ScriptProcess:
         if self._has_terminal and message.exception == BdbQuit.__name__:
             raise BdbQuit
         failed = FailedAfterLoop if message.after_loop else ScriptFailed
-        kind = Unsuitable if message.misuse else failed
+        refused = FinalError if message.is_final else Unsuitable
+        kind = refused if message.misuse else failed
         raise _attach_failure(kind(message.text), message.reason, message.exception)
 
 

@@ -23,6 +23,7 @@ from umbel.frameworks.inferred.keras.other_optimizers import inner, value_of
 from umbel.frameworks.inferred.keras.pooled_normalization import IN_EVALUATE, normalizations
 from umbel.frameworks.inferred.keras.process_model import ProcessModel
 from umbel.frameworks.keras.counts import without_counts
+from umbel.frameworks.keras.frozen import find_frozen_ids
 from umbel.frameworks.keras.names import weights_by_name
 from umbel.sdk.adapter_state import adapter_state
 from umbel.sdk.api import Buffer, Client, Frozen, Tensors, Unsupported, Update
@@ -135,7 +136,7 @@ def load(model: Loaded, path: str | os.PathLike[str]) -> Loaded:
 def load_file(model: Any, file: ModelFile, remedy: str) -> list[Unloaded]:
     """Returns the weights that the file lacks. Raises ModelFileError before it changes any."""
     weights = weights_by_name(model)
-    frozen = _find_frozen_ids(model)
+    frozen = find_frozen_ids(model)
     shapes = {name: tuple(variable.shape) for name, variable in weights.items()}
     file.check(shapes | {layer.buffer: layer.shape for layer in normalizations(model, weights)}, remedy)
     _assign_weights(model, file.arrays)
@@ -167,7 +168,7 @@ class KerasAdapter(Adapter, ModelBuilder):
     def initial(self, ctx: Context) -> dict[str, Any]:
         model = self._get_model(self._same_context(ctx))
         trained = {id(v) for v in model.trainable_weights}
-        frozen = _find_frozen_ids(model)
+        frozen = find_frozen_ids(model)
         pooled = [layer for layer in normalizations(model, weights_by_name(model)) if layer.is_shared(ctx)]
         tensors = Tensors()
         tensors.addresses = {}
@@ -335,7 +336,7 @@ def _check_frozen(model: Any, parameters: Mapping[str, Any]) -> None:
     Raises:
         Unsupported: Such a weight is trainable.
     """
-    frozen = _find_frozen_ids(model)
+    frozen = find_frozen_ids(model)
     for name, variable in weights_by_name(model).items():
         if name not in parameters and id(variable) not in frozen:
             raise Unsupported(
@@ -407,16 +408,3 @@ def _name_keras_metrics(returned: Any, model: Any) -> Any:
         if sorted(named.values()) == sorted(map(float, numbers)):
             return named
     return returned
-
-
-def _find_frozen_ids(model: Any) -> set[int]:
-    """Returns the ids of weights that could be trained but are in a frozen layer. Statistics of a layer are not among
-    them."""
-    layers = [model, *getattr(model, "_flatten_layers", lambda: ())()]
-    # The public `trainable_weights` omits frozen layers, and `non_trainable_weights` mixes them with statistics.
-    frozen = set()
-    for layer in layers:
-        for variable in getattr(layer, "_trainable_variables", ()):
-            if not variable.trainable:
-                frozen.add(id(variable))
-    return frozen

@@ -8,7 +8,7 @@ import os
 import subprocess
 import tempfile
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from umbel.common.failure import describe_end
@@ -23,9 +23,10 @@ from umbel.server.storage.model_uri import ModelUriError
 from umbel.sizing.advice import resource_warnings, timeout_warnings
 from umbel.sizing.job import JobNeeds, job_needs, most_ranks
 from umbel.sizing.need import as_quantity
-from umbel.sizing.silo import ADAMW_COPIES, TRAINER_COPIES, with_checkpoints
+from umbel.sizing.silo import ADAMW_COPIES, with_checkpoints
 from umbel.tensors import codecs
 from umbel.tensors.file_format import NAMES
+from umbel.tensors.frozen import ScriptFrozen, describe_sent
 from umbel.tensors.layout import Layout, LayoutError
 
 SLOW_LINK = 100e6 / 8  # bytes per second: 100 Mbit/s, as a hospital may have
@@ -37,6 +38,7 @@ class ModelSize:
 
     layout: Layout
     stays: int = 0
+    script_frozen: ScriptFrozen = field(default_factory=ScriptFrozen)
 
 
 def model_size(job: FederatedJob, folder: Path) -> ModelSize | None:
@@ -76,7 +78,8 @@ def _size_of_checkpoint(job: FederatedJob, folder: Path) -> ModelSize | None:
         return None
     try:
         found = asyncio.run(initial_model(job, [str(folder)], [folder], check=True))
-        return ModelSize(found.layout(found.arrays).without(job.spec.model.local_parameters))
+        layout = found.layout(found.arrays).without(job.spec.model.local_parameters)
+        return ModelSize(layout, script_frozen=found.script_frozen)
     except (InitialModelError, ModelUriError, LayoutError) as error:
         raise CliError(str(error)) from None
 
@@ -88,7 +91,7 @@ def measure(file: Path) -> ModelSize:
     metadata = header.pop("__metadata__", {})
     buffers = set(json.loads(metadata.get("buffers", "[]")))
     layout = Layout.build((name, NAMES[t["dtype"]], tuple(t["shape"]), name in buffers) for name, t in header.items())
-    return ModelSize(layout, int(metadata.get("stays", 0)))
+    return ModelSize(layout, int(metadata.get("stays", 0)), ScriptFrozen.read(metadata))
 
 
 def estimate(job: FederatedJob, size: ModelSize | None, link: float | None = None, ranks: int = 0) -> Iterator[str]:
@@ -102,7 +105,9 @@ def estimate(job: FederatedJob, size: ModelSize | None, link: float | None = Non
     rounds = job.spec.rounds
     evaluation = job.spec.evaluation
     updates = rounds.updates or 0
-    needs = job_needs(job, size.layout, ranks) if size else None
+    needs = (
+        job_needs(job, size.layout, ranks, checkpointed_frozen=size.script_frozen.checkpoint_bytes) if size else None
+    )
     yield "A round, estimated:"
     if size is None or needs is None:
         yield "  bytes: not known; for an estimate, let spec.model.initial.uri name a copy on this machine"
@@ -135,6 +140,9 @@ def _traffic(job: FederatedJob, size: ModelSize, needs: JobNeeds, link: float | 
     yield f"  model: {len(layout.tensors)} tensors, {values:,} values, {in_bytes(layout.nbytes)}"
     if size.stays:
         yield f"  stays in the silos: {in_bytes(size.stays)}, frozen or in spec.model.localParameters"
+    notice = describe_sent(layout, size.script_frozen.sent)
+    if notice and job.spec.rounds.total:
+        yield f"  notice: {notice}"
     yield f"  down: {in_bytes(transfers.down * receivers)} ({receivers} silos get each new model once; {why})"
     if job.spec.compression.model == "Int4":
         yield f"    in round 1 and after a restart, a silo gets the whole model: {in_bytes(transfers.exact)}"
@@ -166,8 +174,8 @@ def _unknown_needs(job: FederatedJob, needs: JobNeeds, ranks: int) -> Iterator[s
     """Yields what a silo needs beyond the estimate, depending on the user's code."""
     model = needs.transfers.exact
     if job.spec.app.script:
-        for what, copies in (("the objects in `keep`", ADAMW_COPIES), ("a trainer", TRAINER_COPIES)):
-            total = as_quantity(with_checkpoints(needs.silo.volume, copies * model).peak)
+        for what, nbytes in (("the objects in `keep`", ADAMW_COPIES * model), ("a trainer", needs.trainer_checkpoint)):
+            total = as_quantity(with_checkpoints(needs.silo.volume, nbytes).peak)
             yield f"the checkpoints of {what}; with AdamW, the volume (state.size) then needs {total} in all"
         return
     yield "ctx.state, private tensors and an optimizer that lasts: twice in memory, and 4 times on its volume"

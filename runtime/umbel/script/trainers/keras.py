@@ -20,8 +20,10 @@ import numpy as np
 
 from umbel.frameworks.keras.compute_metrics import ComputeMetrics
 from umbel.frameworks.keras.counts import without_counts
+from umbel.frameworks.keras.frozen import find_frozen_ids
 from umbel.frameworks.keras.names import weights_by_name
 from umbel.script.errors import ScriptError
+from umbel.script.frozen_check import Probe, sample_index
 from umbel.script.messages import ModelDescription
 from umbel.script.trainers.run import TrainerRun
 from umbel.script.weights import Named, Weights
@@ -216,9 +218,10 @@ class KerasWeights(Weights):
 
     Args:
         callback: One of the model's callbacks.
+        send_frozen: If True, the weights of frozen layers are sent as buffers.
     """
 
-    def __init__(self, callback: Any) -> None:
+    def __init__(self, callback: Any, *, send_frozen: bool = True) -> None:
         self._callback = callback
         self.model = callback.model
         self._variables = weights_by_name(callback.model)
@@ -231,8 +234,17 @@ class KerasWeights(Weights):
                 "Normalization layer its mean and variance, as from spec.prepare"
             )
         shapes = {name: tuple(variable.shape) for name, variable in self._variables.items()}
-        untrained = [name for name, variable in self._variables.items() if not variable.trainable]
-        self.description = ModelDescription(shapes, [[name] for name in shapes], untrained)
+        frozen_ids = find_frozen_ids(callback.model)
+        in_frozen_layers = {name for name, variable in self._variables.items() if id(variable) in frozen_ids}
+        frozen = set() if send_frozen else in_frozen_layers
+        self.description = ModelDescription(
+            shapes=shapes,
+            tied=[[name] for name in shapes],
+            buffers=[name for name, variable in self._variables.items() if not (variable.trainable or name in frozen)],
+            frozen=frozen,
+            send_frozen=send_frozen,
+            sent_frozen=in_frozen_layers - frozen,
+        )
 
     def find_plain_buffers(self) -> Collection[str]:
         return {name for name in self.description.buffers if self._variables[name].name not in RUNNING_STATISTICS}
@@ -244,6 +256,13 @@ class KerasWeights(Weights):
     def _get(self, names: Collection[str]) -> Named:
         self._sync_variables()
         return ((name, _to_numpy(self._variables[name])) for name in names)
+
+    def _probe(self, names: Collection[str]) -> Iterator[tuple[str, Probe]]:
+        self._sync_variables()
+        for name in names:
+            variable = self._variables[name]
+            sample = keras.ops.cast(variable[sample_index(variable.shape)], "float32")
+            yield name, Probe(keras.ops.convert_to_numpy(sample), variable.trainable)
 
     def _set(self, arrays: Named) -> None:
         self._sync_variables()
@@ -274,7 +293,7 @@ class KerasTest(keras.callbacks.Callback):  # type: ignore[misc]
 
     def on_test_begin(self, logs: Any = None) -> None:
         if not self._run.started:
-            self._run.start(KerasWeights(self), self._held_out)
+            self._run.start(KerasWeights(self, send_frozen=self._run.send_frozen), self._held_out)
         self._run.begin_test()
 
 
@@ -328,7 +347,7 @@ class KerasRounds(keras.callbacks.Callback):  # type: ignore[misc]
                     self._run.closes_by = setting
         # A ModelCheckpoint decides by its metric only with save_best_only. The other two always do.
         monitored = [callback.monitor for callback in self._monitoring if getattr(callback, "save_best_only", True)]
-        self._run.start(KerasWeights(self), self._examples, monitored, keep=[self])
+        self._run.start(KerasWeights(self, send_frozen=self._run.send_frozen), self._examples, monitored, keep=[self])
 
     def on_epoch_begin(self, epoch: int, logs: Any = None) -> None:
         # Everything else is in `state_dict`, since this callback is among the kept objects.

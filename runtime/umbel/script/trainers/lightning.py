@@ -237,7 +237,7 @@ class LightningTests(LightningValidations):
 
     def on_validation_start(self, trainer: Any, module: Any) -> None:
         if not self._run.started:
-            self._run.start(TorchWeights(module), self._count_held_out(trainer))
+            self._run.start(TorchWeights(module, send_frozen=self._run.send_frozen), self._count_held_out(trainer))
         self._run.begin_test()
 
     def on_validation_end(self, trainer: Any, module: Any) -> None:
@@ -255,7 +255,7 @@ class LightningRounds(LightningValidations):
         if trainer.val_dataloaders is not None:
             self._count_held_out(trainer)  # if it cannot be counted, say so now
         examples = self._run.count_examples("examples", _get_single_loader(trainer.train_dataloader))
-        weights = TorchWeights(module)
+        weights = TorchWeights(module, send_frozen=self._run.send_frozen)
         weights.check_optimizers(trainer.optimizers)
         self._run.start(weights, examples, sorted(monitored), keep=[Trainable(module)])
         if _repeats_first_batches(trainer):

@@ -88,7 +88,7 @@ def _watch_evaluate(run: TrainerRun, trainer: Any) -> None:
 
 def _evaluate_each_model(run: TrainerRun, trainer: Any) -> Any:
     """Takes the place of `train` in a test silo."""
-    weights = TorchWeights(trainer.model)
+    weights = TorchWeights(trainer.model, send_frozen=run.send_frozen)
     held_out = run.count_examples("held_out", trainer.eval_dataset)
     run.start(weights, held_out)
     while True:
@@ -143,7 +143,7 @@ class TransformersRounds(TrainerCallback):  # type: ignore[misc]
             self.last_step = 0
             run.begin_again()
             return
-        weights = TorchWeights(trainer.model)
+        weights = TorchWeights(trainer.model, send_frozen=run.send_frozen)
         weights.processor = processor_of(trainer)
         weights.check_optimizers([trainer.optimizer])
         run.start(weights, run.count_examples("examples", trainer.train_dataset), monitored)

@@ -70,7 +70,9 @@ def take_over(
     """
     fault = difference(loaded.layout, layout)
     if fault:
-        remedy = "use the same model, or start a new job without it"
+        other_frozen = dict(loaded.layout.frozen).keys() != dict(layout.frozen).keys()
+        argument = " and the same send_frozen" if job.spec.app.script and other_frozen else ""
+        remedy = f"use the same model{argument}, or start a new job without it"
         raise _refusal(f"job {job.spec.continue_from} has another model: {fault}; {remedy}")
     agreed = tuple(loaded.state.get(COLUMNS, ()))
     declared = job.spec.data.features if job.spec.data else ()

@@ -1,0 +1,74 @@
+"""Detects a change of the frozen weights that ``send_frozen=False`` keeps in the silo.
+
+They may be most of the model, so a round reads only a sample of each tensor. A tensor is read in full if its sample
+differs, and once more when the training ends.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from umbel.script.errors import FrozenChanged
+from umbel.tensors.frozen import digest
+
+SAMPLE_VALUES = 1024  # roughly, of each tensor
+
+
+class Probe(NamedTuple):
+    """What a framework can tell about a tensor without a pass over its values.
+
+    Attributes:
+        sample: The values at `sample_index`, as a NumPy array.
+        writes: The framework's count of in-place changes, or 0 if it has none.
+    """
+
+    sample: Any
+    is_trainable: bool
+    writes: int = 0
+
+
+def sample_index(shape: Sequence[int]) -> tuple[slice, ...]:
+    """Returns the index of an even grid over a tensor. Flattening it first would copy a non-contiguous tensor."""
+    per_axis = round(SAMPLE_VALUES ** (1 / max(1, len(shape))))
+    return tuple(slice(None, None, max(1, size // per_axis)) for size in shape)
+
+
+class FrozenCheck:
+    """Compares frozen weights with their state at the start of the loop.
+
+    Args:
+        digests: Those of the weights' full values, by name.
+        probe: Yields a `Probe` for each of the given names.
+        read: Yields the full values for each of the given names.
+    """
+
+    def __init__(
+        self,
+        digests: Mapping[str, str],
+        probe: Callable[[Collection[str]], Iterable[tuple[str, Probe]]],
+        read: Callable[[Collection[str]], Iterable[tuple[str, Any]]],
+    ) -> None:
+        self._digests = digests
+        self._probe = probe
+        self._read = read
+        self._fingerprints = {name: _fingerprint(found) for name, found in probe(digests)}
+
+    def check(self, names: Collection[str], *, all_values: bool) -> None:
+        """Raises FrozenChanged if one of these weights is trainable or has changed."""
+        suspects = {}
+        for name, found in self._probe(names):
+            if found.is_trainable:
+                raise FrozenChanged(name, "has been unfrozen")
+            fingerprint = _fingerprint(found)
+            if all_values or fingerprint != self._fingerprints[name]:
+                suspects[name] = fingerprint
+        # A write may have stored the same values again, as `load_state_dict` does.
+        for name, array in self._read(suspects):
+            if digest(array) != self._digests[name]:
+                raise FrozenChanged(name, "has changed")
+        self._fingerprints |= suspects
+
+
+def _fingerprint(probe: Probe) -> tuple[str, int]:
+    return digest(probe.sample), probe.writes
