@@ -16,13 +16,15 @@ def waiting_share(records: Sequence[Record]) -> float | None:
     """Returns the share over the committed rounds, or None if none has a published sum of several silos' times.
 
     A silo waits from the arrival of its update until the training phase ends. Only silos whose updates were accepted
-    count, since nothing is known about the others.
+    count, since nothing is known about the others. Rounds that had to wait for queued or paused silos are left out,
+    since their sums lack that time. A queue that ends while other silos still train counts as waiting.
     """
     present = 0.0
     working = 0.0
     for record in records:
         arrived = record.counts["full"] + record.counts["partial"]
-        if record.committed and record.client_seconds is not None and arrived > 1:
+        is_comparable = record.committed and arrived > 1 and not record.idle_seconds.get("train")
+        if is_comparable and record.client_seconds is not None:
             present += arrived * record.seconds["train"]
             working += record.client_seconds
     return max(0.0, 1 - working / present) if present else None
