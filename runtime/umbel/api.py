@@ -87,7 +87,8 @@ class Run:
         """The results of an evaluation job, or of a training's last model in its test silos, for `pandas.DataFrame`.
 
         The rows are those of ``estimates.csv``: ``metric``, ``statistic``, ``subgroup``, ``examples``, ``value``, and
-        the 95 % interval from ``low`` to ``high``, which are None if there is none.
+        the 95 % interval from ``low`` to ``high``, which are None if there is none. ``examples`` is None in the
+        subgroups of a metric that lacks some values.
         """
         evaluations = shown_records(records.read(RunDirectory.open(self.path).history))
         return [estimate._asdict() for record in evaluations[-1:] for estimate in list_estimates(record)]

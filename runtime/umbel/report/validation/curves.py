@@ -85,7 +85,8 @@ def list_score_groups(results: SiloResults) -> list[ScoreGroups]:
     found = []
     for name, groups in published.items():
         if results.kinds[name] == "auc" or groups not in of_aucs:
-            estimate = Estimate(name, VALUE, "", results.examples, results.metrics[name], *results.intervals[name])
+            examples = results.count_examples(name)
+            estimate = Estimate(name, VALUE, "", examples, results.metrics[name], *results.intervals[name])
             negatives, positives, risks = zip(*groups, strict=True)
             found.append(ScoreGroups(estimate, negatives, positives, risks, results.pooled[name].get("cutoffs", ())))
     return found
