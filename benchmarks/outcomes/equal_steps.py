@@ -13,6 +13,7 @@ import argparse
 import math
 import os
 import sys
+from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor
 from dataclasses import replace
 from statistics import mean, median
@@ -26,7 +27,10 @@ from networks import count_epoch_steps
 ROUNDS = 40  # of epochs
 SPLITS = ("unequal", "unequal, skewed", "unequal, sorted")
 OPTIMIZERS = {"SGD": 0.1, "Adam": 0.005}  # with their rates in the table of outcomes
-LENGTHS = {"the largest silo's epoch": max, "the mean epoch": lambda steps: round(mean(steps))}
+LENGTHS: dict[str, Callable[[list[int]], int]] = {
+    "the largest silo's epoch": max,
+    "the mean epoch": lambda steps: round(mean(steps)),
+}
 RECOMMENDED = "the largest silo's epoch"
 TOLERANCE = 0.01  # of the accuracy
 

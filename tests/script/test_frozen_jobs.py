@@ -121,6 +121,19 @@ def test_the_estimate_counts_the_frozen_weights_in_a_trainers_checkpoints(study:
     assert size.script_frozen.checkpoint_bytes == 4 * (3 * 8 + 8 + 2 * 8)  # the inner layer, and gamma and beta
 
 
+@pytest.mark.filterwarnings("ignore")  # those of Keras
+def test_the_export_of_a_keras_model_has_its_frozen_layers(study: Study) -> None:
+    expected = study.alone("with_keras.py", "{data}", "frozen")
+    run = study.simulate("with_keras.py", "{data}", "frozen", "local")
+    assert "inner.kernel" not in run.model
+    command("export", run.path, "-o", study.folder / "exported")
+    import keras  # the script has chosen its backend
+
+    model = keras.saving.load_model(study.folder / "exported/model.keras")
+    np.testing.assert_array_equal(model.get_layer("inner").kernel, expected["inner.kernel"])
+    np.testing.assert_array_equal(model.get_layer("head").kernel, run.model["head.kernel"])
+
+
 def test_a_silo_with_another_backbone_is_stopped_before_round_1(study: Study) -> None:
     study.mark("silo-1", "other-backbone")
     run = study.run(SCRIPT, "{data}", "local")
