@@ -227,6 +227,15 @@ def test_the_page_names_the_code_that_runs(tmp_path: Path, backend: str, section
     assert ("No digest covers them" in " ".join(text.split())) == (IMAGE not in runs)
 
 
+@pytest.mark.parametrize("policy", [{}, {"pauseAfterSeconds": 600}])
+def test_the_page_says_that_the_hub_sees_pauses(tmp_path: Path, policy: dict[str, int]) -> None:
+    site = {"silo": "hospital-a", "datasets": {"named": {}}, "process": {"python": "/srv/python"}, "policy": policy}
+    (tmp_path / "site.yaml").write_text(json.dumps(site))
+    where = [f"--site={tmp_path / 'site.yaml'}", "--backend=process", f"--manifest={manifest(tmp_path)}"]
+    text = CliRunner().invoke(agent, ["show", *where], catch_exceptions=False).output
+    assert ("when this silo pauses" in " ".join(text.split())) == bool(policy)
+
+
 @pytest.mark.parametrize("app", [{}, {"image": IMAGE}])
 @pytest.mark.parametrize("allowed", [False, True])
 def test_a_manifest_is_shown_with_the_rule_that_refuses_it(tmp_path: Path, app: dict[str, str], allowed: bool) -> None:
