@@ -69,6 +69,9 @@ class Run:
     reason: str
     path: Path
 
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "path", Path(self.path))  # callers may pass a string
+
     @property
     def history(self) -> list[dict[str, Any]]:
         """One row for each round, for `pandas.DataFrame`. A metric that was not measured is missing."""

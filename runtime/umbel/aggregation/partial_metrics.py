@@ -2,7 +2,8 @@
 
 A metric is *partial* if it covers fewer than all evaluated examples. Its class counts, subtracted from those of a
 complete metric, would be the outcomes of the other patients, and so would the counts that follow from exact digits.
-So it keeps only a rounded value and interval. Metrics that count pairs are never partial: they have their own rules.
+So it keeps only a rounded value and interval. Metrics that count pairs are partial only by silo. Pooled, they have
+their own rules.
 
 The functions take and return parts of a round's record as JSON, so that they also apply to the stored records of
 earlier releases.
@@ -35,7 +36,9 @@ def coarsen_evaluation(record: Json) -> dict[str, Any]:
     subgroups = record.get("subgroups") or {}
     # Subgroups split the pooled results, or those of a job's only silo.
     overall = next(iter(by_silo.values())) if len(by_silo) == 1 and not external.get("metrics") else external
-    partial = _find_partial(overall) | _find_partial_in_rows(overall, subgroups)
+    by_count = _find_partial(overall)
+    by_rows = _find_partial_in_rows(overall, subgroups)
+    partial = by_count | by_rows
     coarsened = dict(record)
     if external:
         coarsened["external"] = _coarsen_results(external, partial, external.get("kinds", {}))
@@ -45,11 +48,19 @@ def coarsen_evaluation(record: Json) -> dict[str, Any]:
     if by_silo:
         coarsened["bySilo"] = dict(by_silo)
     for silo, own in by_silo.items():
-        if own.get("role", "Evaluate") == "Evaluate":
-            # Without kinds the record is from 0.9, which did not store in which silos a metric is partial.
-            source = own if "kinds" in own else external
-            names = _find_partial(source) | (partial if len(by_silo) == 1 else set())
-            coarsened["bySilo"][silo] = _coarsen_results(own, names, source.get("kinds", {}))
+        if own.get("role", "Evaluate") != "Evaluate":
+            continue
+        if "kinds" in own:
+            # The rows do not show which silo lacks examples, and neither does the count of a silo with pixels.
+            uncounted = {name for name, details in own.get("pooled", {}).items() if details.get("moreValues")}
+            names = _find_incomplete(own) | (by_rows - by_count) | (by_rows & uncounted)
+            kinds = own["kinds"]
+        else:
+            # Release 0.9 stored the kind and the coverage only of pooled values, so any other value may be partial.
+            unpooled = own["metrics"].keys() - external.get("metrics", {}).keys()
+            names = partial | _find_incomplete(external) | unpooled
+            kinds = {name: MEAN for name in unpooled if _has_t_interval(own, name)} | external.get("kinds", {})
+        coarsened["bySilo"][silo] = _coarsen_results(own, names | (partial if len(by_silo) == 1 else set()), kinds)
     return coarsened
 
 
@@ -90,9 +101,18 @@ def can_be_partial(kind_name: str) -> bool:
     return kind is None or kind.is_additive
 
 
+def _has_t_interval(results: Json, name: str) -> bool:
+    """Whether a metric is a mean. The limits of all other kinds are stored with three decimals."""
+    return any(round(end, DECIMALS) != end for end in results["intervals"].get(name, ()))
+
+
+def _find_incomplete(results: Json) -> set[str]:
+    """Returns the metrics of any kind whose details say that examples lack a value."""
+    return {name for name, details in results.get("pooled", {}).items() if {OWN_COUNT, FEWER_EXAMPLES} & {*details}}
+
+
 def _find_partial(results: Json) -> set[str]:
-    names = {name for name, details in results.get("pooled", {}).items() if {OWN_COUNT, FEWER_EXAMPLES} & {*details}}
-    names.update(results.get("omitted", ()))
+    names = _find_incomplete(results) | set(results.get("omitted", ()))
     return {name for name in names if can_be_partial(results.get("kinds", {}).get(name, PLAIN))}
 
 

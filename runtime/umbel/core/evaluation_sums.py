@@ -11,6 +11,9 @@ average precision, whose values and intervals tell how many examples each class 
 That is complementary suppression. If silo A withholds its 2 positives, then 50 in all, 30 in B and 18 in C would reveal
 them. So the smaller one of B and C withholds its count too.
 
+A test silo's calibration is withheld if its scores have few levels, since it could be solved for the outcomes at each
+level. That does not depend on the counts, so no other silo's table can be solved and subtracted from the pooled one.
+
 Everything that the test silos publish then passes through `umbel.aggregation.partial_metrics`.
 """
 
@@ -23,16 +26,21 @@ from dataclasses import replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from umbel.aggregation.metric_total import without_figures
+from umbel.aggregation.metric_total import MetricTotal, without_figures
 from umbel.aggregation.partial_metrics import can_be_partial, coarsen_evaluation, find_close_counts, hide_own_counts
 from umbel.aggregation.release import BELOW_MIN_EXAMPLES, Floors, Reducer, ReleasedMetrics, Releaser
 from umbel.aggregation.subgroup_rows import LevelCensus, plan_rows, publish_rows
 from umbel.common.baselines import BaselineMetrics
 from umbel.common.subgroups import with_missing
+from umbel.sdk.metric_kinds.calibration import withhold_calibration
 from umbel.sdk.metric_kinds.registry import get_kind
 
 if TYPE_CHECKING:  # a client imports this module, and starts without pydantic
     from umbel.job import FederatedJob
+
+# The AUC and the four calibration statistics, with their intervals, are ten equations. Five levels have ten counts.
+FEW_LEVELS = 5
+SOLVABLE = f"with {FEW_LEVELS} or fewer different scores, a silo's calibration could reveal the outcomes at each score"
 
 
 class EvaluationSums:
@@ -65,15 +73,18 @@ class EvaluationSums:
             pooled.dropped[BELOW_MIN_EXAMPLES] += len(small)
             metrics = {name: value for name, value in metrics.items() if name not in small}
             role = "Evaluate" if is_test else "Train"
-            released = self._release(silo_sums, min_cohort=1)
+            rare = _find_rare_class_metrics(silo_sums, min_examples)
+            if is_test:
+                rare |= _find_rare_predictions(silo_sums, min_examples)
+            released = self._release(silo_sums, rare, min_cohort=1)
             self._by_silo[silo] = {"role": role, **_summarize(released, silo_sums)}
             if is_test:
-                details = {name: without_figures(full) for name, full in released.pooled.items()}
+                details = {name: _select_details(silo_sums.sums[name], full) for name, full in released.pooled.items()}
                 if len(self._spec.silos) > 1:  # otherwise its results stand for the pooled ones
                     details = _without_counts(details)
                 self._by_silo[silo] |= {"kinds": _get_kinds(released, silo_sums), "pooled": details}
             self._class_metrics |= _find_class_metrics(silo_sums)
-            self._withheld |= {(role, name) for name in _find_rare_class_metrics(silo_sums, min_examples) - small}
+            self._withheld |= {(role, name) for name in rare - small}
         pooled.add(examples, metrics)
 
     def take_unmasked(self, sums: Reducer) -> None:
@@ -131,7 +142,8 @@ class EvaluationSums:
 
     @cached_property
     def _exact_external(self) -> ReleasedMetrics:
-        return self._release(self._external, min_cohort=self._spec.privacy.min_cohort)
+        rare = _find_rare_class_metrics(self._external, self._spec.privacy.min_examples)
+        return self._release(self._external, rare, min_cohort=self._spec.privacy.min_cohort)
 
     def _summarize_external(self) -> dict[str, Any]:
         if not self._test_silos:
@@ -176,13 +188,13 @@ class EvaluationSums:
             for variable, plan in plans.items()
         }
 
-    def _release(self, sums: Reducer, *, min_cohort: int) -> ReleasedMetrics:
-        """Returns what may be published of the test silos, or of a single silo."""
+    def _release(self, sums: Reducer, rare: set[str], *, min_cohort: int) -> ReleasedMetrics:
+        """Returns what may be published of the test silos, or of a single silo, without the ``rare`` metrics."""
         min_examples = self._spec.privacy.min_examples
         # The round engine evaluates a model only once, so the releaser need not remember earlier releases.
         releaser = Releaser(sums.ranges, Floors(min_cohort, min_examples), at_test_silos=True)
         released = releaser.release("evaluate", 0, sums)
-        rare = _find_rare_class_metrics(sums, min_examples) & released.values.keys()
+        rare = rare & released.values.keys()
         coverage = {
             name: sums.sums[name].describe_coverage(sums.examples, silos=sums.members, min_count=min_examples)
             for name in released.pooled.keys() - rare
@@ -209,6 +221,24 @@ def _summarize(released: ReleasedMetrics, sums: Reducer) -> dict[str, Any]:
         if interval := sums.sums[name].choose_interval(name, value, released.pooled.get(name, {})):
             intervals[name] = interval
     return {"examples": released.examples, "metrics": released.values, "intervals": intervals}
+
+
+def _select_details(total: MetricTotal, details: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns the details of a metric that a test silo publishes under its name."""
+    selected = without_figures(details)
+    if "statistics" in selected and len(_count_by_score(total)) <= FEW_LEVELS:
+        selected["statistics"] = withhold_calibration(selected["statistics"], SOLVABLE)
+    return selected
+
+
+def _count_by_score(total: MetricTotal) -> list[int]:
+    return total.kind.count_by_score(total.cells) if total.kind else []
+
+
+def _find_rare_predictions(sums: Reducer, min_examples: int) -> set[str]:
+    """Returns the areas of two-level scores with a rare level. Like a precision, they tell that level's outcomes."""
+    counts = {name: _count_by_score(total) for name, total in sums.sums.items()}
+    return {name for name, levels in counts.items() if len(levels) == 2 and min(levels) < min_examples}
 
 
 def _without_counts(details: Mapping[str, Mapping[str, Any]]) -> dict[str, dict[str, Any]]:

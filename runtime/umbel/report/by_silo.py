@@ -13,7 +13,7 @@ from umbel.report.metric_notes import list_caveats
 from umbel.report.models import name_model, select_results
 from umbel.report.parts import section, table
 from umbel.report.records import Record, SiloResults
-from umbel.report.validation.estimates import choose_decimals, estimate_lines, format_count
+from umbel.report.validation.estimates import VALUE, choose_decimals, estimate_lines, format_count, list_silo_estimates
 
 TEST_SILOS_NOTE = "In this job, test silos have neither trained the model nor helped choose it."
 CELLS_NOTE = (
@@ -22,6 +22,7 @@ CELLS_NOTE = (
     "or withheld to protect a silo that is."
 )
 FOOTER = "Every silo that is named here has consented to results by silo. All other numbers are pooled."
+CALIBRATION_HINT = "Each test silo's calibration is in the report, and in estimates-by-silo.csv of its export."
 ROLES = {"Train": "training", "Evaluate": "test"}
 # Programs read "alone" and "initial", so these titles stay without their metric.
 COLUMNS = {ALONE: "alone", BEST_ALONE: "{metric} best-alone", INITIAL: "initial"}
@@ -161,3 +162,5 @@ def by_silo_lines(records: Sequence[Record], initial: Record | None = None) -> I
         yield f"{_title(record, '' if record.is_of_evaluation_job else model)}:"
         lines = format_table(rows) if len(rows) > 1 else ["none"]
         yield from (f"  {line}" for line in lines)
+        if any(estimate.statistic != VALUE for estimate in list_silo_estimates(record)):
+            yield CALIBRATION_HINT

@@ -18,6 +18,16 @@ PARTIAL = (
     "results could reveal those patients' outcomes. Report all metrics on the same patients, and use by_subgroup for "
     "subgroups"
 )
+OMITS_SILO = (
+    "only a rounded pooled value and interval, without curves, counts or calibration, because a silo is omitted. Exact "
+    "results could reveal that silo's outcomes. Let every silo report a value, or leave that silo out of the job"
+)
+SMALL_SILO = ". With spec.results.bySilo, a silo below spec.privacy.minExamples is always omitted"
+OLDER_RECORD = (
+    "only rounded values and intervals by silo, because the run's release did not record whether examples lack a "
+    "value. Repeat the job for exact results"
+)
+NOT_POOLED = "there are no pooled results, because fewer than spec.privacy.minCohort silos have evaluated the model"
 
 
 def label_metrics(records: Sequence[Record], model_record: Mapping[str, Any] | None = None) -> dict[str, str]:
@@ -85,10 +95,31 @@ def list_caveats(record: Record) -> list[str]:
         place = f"in {silo}, " if len(record.by_silo) > 1 else ""
         of_silo = describe_caveats(own.pooled, omitted={}, with_interval=own.intervals)
         notices += (place + text for text in of_silo if text not in of_pooled)
-    if names := sorted({name for own in filter(None, (pooled, *record.test_silos.values())) for name in own.partial}):
-        notices.append(f"{where}{', '.join(names)} {'has' if len(names) == 1 else 'have'} {PARTIAL}")
+    notices += (where + text for text in _explain_rounding(record))
+    has_several = sum(bool(own.metrics) for own in record.test_silos.values()) > 1
+    if has_several and pooled and pooled.examples is None and not pooled.metrics:
+        notices.append(where + NOT_POOLED)
     notices += _find_missing_variances(record)
     return list(dict.fromkeys(notices))
+
+
+def _explain_rounding(record: Record) -> Iterator[str]:
+    """Yields a notice for each cause of partial metrics."""
+    pooled = record.external
+    omits_silo = OMITS_SILO + (SMALL_SILO if record.by_silo else "")
+    by_cause: dict[str, set[str]] = {PARTIAL: set(), omits_silo: set(), OLDER_RECORD: set()}
+    omitted = pooled.omitted if pooled else {}
+    for name in pooled.partial if pooled else ():
+        by_cause[omits_silo if name in omitted else PARTIAL].add(name)
+    for own in record.test_silos.values():
+        for name in own.partial:
+            if name in own.kinds:
+                by_cause[PARTIAL].add(name)
+            elif not (pooled and name in pooled.partial):
+                by_cause[OLDER_RECORD].add(name)
+    for cause, names in by_cause.items():
+        if names:
+            yield f"{', '.join(sorted(names))} {'has' if len(names) == 1 else 'have'} {cause}"
 
 
 def _find_missing_variances(record: Record) -> Iterator[str]:

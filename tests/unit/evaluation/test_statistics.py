@@ -59,7 +59,7 @@ def test_calibration(masks, risk):
     ],
 )
 def test_an_undefined_statistic_has_a_reason(scores, reason):
-    (gap,) = explain_gaps(release(split(metrics.auc, ILL, scores)).record)
+    gap, *_ = explain_gaps(release(split(metrics.auc, ILL, scores)).record)
     assert gap.startswith(f"m has no {reason}")
 
 

@@ -25,11 +25,13 @@ WITH_UPDATE = (
 POOLED = "Some come with counts, such as the rows of each class, or for an AUC, nearly each row's score and label."
 CALIBRATION = (
     "An AUC of predicted risks comes with this silo's calibration slope, calibration intercept, ratio of observed to "
-    "expected events, and Brier score. These disclose this silo's number of events."
+    "expected events, and Brier score. These disclose this silo's number of events. They are withheld for a score "
+    "with five or fewer levels, such as a yes-or-no rule, because they could reveal the outcomes at each level."
 )
 PARTIAL_METRICS = (
     "If some rows lack a value for a metric, the hub promises to publish only its rounded value and interval. The "
-    "hub's server can still subtract the sums of two metrics, which can reveal the outcomes of those rows."
+    "hub's server can still subtract the sums of two metrics, which can reveal the outcomes of those rows. A plain "
+    "number, such as the result of np.nanmean, does not show that rows lack a value, and is published exactly."
 )
 OWN_VALUES = "The hub's server sees this silo's own values."
 # For each unit: what is protected, and what the two neighboring datasets differ in.

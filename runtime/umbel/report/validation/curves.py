@@ -94,14 +94,14 @@ def list_score_groups(results: SiloResults) -> list[ScoreGroups]:
 
 def draw_curves(metrics: Sequence[ScoreGroups]) -> Iterator[Figure]:
     """Yields the figures. A metric has the same color in each one that the metrics share."""
+    metrics = [groups for groups in metrics if len(groups.risks) > 1]  # one group would look like chance
     if metrics:
         yield _draw_roc(metrics)
     probabilities = {number: groups for number, groups in enumerate(metrics) if groups.cutoffs}
     if probabilities:
         yield _draw_calibration(probabilities)
-    if with_thresholds := {number: groups for number, groups in probabilities.items() if groups.thresholds()}:
-        yield _draw_decision_curve(with_thresholds)
-        yield from map(_draw_risks, with_thresholds.values())
+        yield _draw_decision_curve(probabilities)
+        yield from map(_draw_risks, probabilities.values())
 
 
 def _proportion(successes: int, trials: int) -> tuple[float, float, float]:

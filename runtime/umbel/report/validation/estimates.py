@@ -19,6 +19,10 @@ TITLES = {
     calibration.OBSERVED_EXPECTED: "observed / expected",
     calibration.BRIER: "Brier score",
 }
+ONE_GROUP = (
+    "is in no curve or calibration plot: no cutoff splits its scores without a count below spec.privacy.minExamples, "
+    "as when a yes-or-no rule has few false negatives"
+)
 
 Result = tuple[str, str, Mapping[str, Any]]  # a metric, a subgroup or a silo, and the published numbers
 
@@ -117,7 +121,7 @@ def list_partial(record: Record) -> Collection[str]:
 
 
 def explain_gaps(record: Record) -> Iterator[str]:
-    """Yields why a subgroup variable is withheld, a statistic is undefined, or a row is clipped or lacks labels."""
+    """Yields why a subgroup variable, a statistic or a curve is missing, or a row is clipped or lacks labels."""
     for variable, published in record.subgroups.items():
         if "withheld" in published:
             yield f"results by {variable} are withheld: {published['withheld']}"
@@ -125,9 +129,7 @@ def explain_gaps(record: Record) -> Iterator[str]:
     results = list(_list_results(record))
     if all(own is not get_overall(record) for own in record.test_silos.values()):
         # Their other details are among the caveats.
-        results += (
-            (name, silo, {"statistics": n.get("statistics", {})}) for name, silo, n in _list_silo_results(record)
-        )
+        results += _list_undefined_by_silo(record)
     for name, subgroup, result in results:
         place = f"{name} in {subgroup}" if subgroup else name
         titles_by_reason: dict[str, list[str]] = {}
@@ -137,10 +139,23 @@ def explain_gaps(record: Record) -> Iterator[str]:
         for reason, titles in titles_by_reason.items():
             reported_reasons.add((place, reason))
             yield f"{place} has no {'calibration' if len(titles) == len(TITLES) else ' or '.join(titles)}: {reason}"
+        if not subgroup and len(result.get("groups", ())) == 1:
+            yield f"{name} {ONE_GROUP}"
         if subgroup and result.get("clipped"):
             yield f"{place} {CLIPPED}"
         if subgroup and result.get("omittedLabels"):
             yield f"{place} leaves out {result['omittedLabels']} of {result['labels']} labels"
+
+
+def _list_undefined_by_silo(record: Record) -> Iterator[Result]:
+    """Yields each undefined statistic once, for all the silos that lack it for the same reason."""
+    silos: dict[tuple[str, tuple[tuple[str, str], ...]], list[str]] = {}
+    for name, silo, numbers in _list_silo_results(record):
+        statistics = numbers.get("statistics", {})
+        reasons = tuple((key, found["undefined"]) for key, found in statistics.items() if "undefined" in found)
+        silos.setdefault((name, reasons), []).append(silo)
+    for (name, reasons), same in silos.items():
+        yield name, ", ".join(same), {"statistics": {key: {"undefined": reason} for key, reason in reasons}}
 
 
 def tabulate_estimates(record: Record, titles: Mapping[str, str]) -> list[list[str]]:

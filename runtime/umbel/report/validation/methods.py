@@ -61,6 +61,7 @@ FIGURES = (
 )
 SUBGROUPS = "Subgroups were declared in advance."
 MERGED = "Levels with too few examples, events or silos were merged with their neighbors (marked +)."
+ONLY_BY_SILO = "Each silo's results were computed from its own data alone."
 COVERAGE = (
     "All intervals are 95% confidence intervals. They assume one row per patient, and describe these hospitals, not a "
     "new one."
@@ -85,12 +86,15 @@ def write_methods(record: Record, *, has_masks: bool) -> str:
         MERGED: any(len(row["levels"]) > 1 for row in rows),
         COVERAGE: any(results.intervals for results in (overall, *record.by_silo.values())),
     }
+    labels = describe_labels({name: label for name, label in label_metrics([record]).items() if name in measured})
+    is_pooled = bool(overall.metrics)
+    statistics_used = (text for results in all_results for text in _describe_statistics(results, is_pooled=is_pooled))
     sentences = [
         f"The evaluation used {examples}{describe_silos(record.external)}, which sent counts and sums{masks}.",
         *_describe_kept_metrics(overall),
         *_describe_events(record.external),
-        *describe_labels({name: label for name, label in label_metrics([record]).items() if name in measured}),
-        *dict.fromkeys(sentence for results in all_results for sentence in _describe_statistics(results)),
+        *(labels if is_pooled or not measured else [ONLY_BY_SILO]),
+        *dict.fromkeys(statistics_used),
         *(sentence for sentence in applies if applies[sentence]),
         *(f"Note that {text}." for text in (*list_caveats(record), *explain_gaps(record))),
     ]
@@ -112,10 +116,11 @@ def _describe_events(results: SiloResults) -> Iterator[str]:
         yield f"For {', '.join(same)}, {events:,} examples had the outcome and {others:,} did not."
 
 
-def _describe_statistics(results: SiloResults) -> Iterator[str]:
+def _describe_statistics(results: SiloResults, *, is_pooled: bool) -> Iterator[str]:
     for name, kind in results.kinds.items():
         function = kind.partition(":")[0]
-        yield BY_FUNCTION.get(function, "")
+        if is_pooled:
+            yield BY_FUNCTION.get(function, "")
         if name == ACCURACY and name in results.intervals and kind in ("", MEAN) and 0 <= results.metrics[name] <= 1:
             yield ACCURACY_INTERVAL
         elif name in results.intervals:

@@ -98,6 +98,10 @@ class MetricKind(ABC):
         """Whether a class occurs, but has too few examples for an interval or for a test silo's value."""
         return False
 
+    def count_by_score(self, sums: Sums) -> list[int]:
+        """Returns how many examples have each distinct score, if the kind has one score per example; otherwise []."""
+        return []
+
     def is_publishable(self, sums: Sums, min_count: int) -> bool:
         """Whether the value passes the thresholds that this kind adds to those of all metrics."""
         return True

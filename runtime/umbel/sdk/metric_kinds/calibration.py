@@ -27,6 +27,11 @@ def compute_calibration(histogram: ScoreHistogram) -> Details:
     return {**_fit_line(histogram), OBSERVED_EXPECTED: _compare_events(histogram), BRIER: _compute_brier(histogram)}
 
 
+def withhold_calibration(statistics: Details, reason: str) -> Details:
+    """Returns the statistics with the reason in place of each value."""
+    return {name: _undefined(reason) if "value" in found else found for name, found in statistics.items()}
+
+
 def _estimate(value: float, low: float, high: float, *, decimals: int = DECIMALS) -> Details:
     value, low, high = (round(float(number), decimals) + 0.0 for number in (value, low, high))  # −0.0 becomes 0.0
     return {"value": value, "interval": [low, high]}
@@ -38,6 +43,8 @@ def _undefined(reason: str) -> Details:
 
 def _fit_line(histogram: ScoreHistogram) -> Details:
     bins, negatives, positives = histogram
+    if bins.tolist() == [BIN_OF_ONE, BIN_OF_ZERO]:
+        return dict.fromkeys((SLOPE, INTERCEPT), _undefined("the scores are only 0 and 1, as for a yes-or-no rule"))
     if bins[0] == BIN_OF_ONE or bins[-1] == BIN_OF_ZERO:
         reason = "a score is exactly 0 or 1, or within about 1e-15 of it; clip the scores, as to 0.001 and 0.999"
         return dict.fromkeys((SLOPE, INTERCEPT), _undefined(reason))

@@ -101,6 +101,10 @@ class BinaryCurve(Curves):
         (histogram,) = self._histograms(sums)
         return compute_calibration(histogram) if self.is_auc and not self.has_rare_class(sums, min_count) else {}
 
+    def count_by_score(self, sums: Sums) -> list[int]:
+        (histogram,) = self._histograms(sums)
+        return [int(count) for count in histogram.negatives + histogram.positives]
+
 
 class OneVsRest(Curves):
     """The mean area over the classes that occur, each measured against all others."""

@@ -65,6 +65,7 @@ def test_the_page_of_a_test_silo_lists_its_calibration_and_what_that_discloses()
     for words in ("calibration slope", "intercept", "observed to expected", "Brier score", "number of events"):
         assert words in said(testing)
         assert words not in said(NAMED) + said(replace(testing, by_silo=False))
+    assert "withheld for a score with five or fewer levels" in said(testing)
 
 
 @pytest.mark.parametrize("terms", [None, PLAIN, NAMED])
