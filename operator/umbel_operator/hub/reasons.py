@@ -77,7 +77,7 @@ DENIALS: Final = ("Denied", DENIED_EARLIER)  # decisions of a person, unlike ref
 QUEUED: Final = frozenset({"Queued", "PendingTimeout", "NodesUnavailable", "PartitionDown", "BudgetUsedUp", "Held"})
 HELD: Final = frozenset({"Held", "BudgetUsedUp"})  # those of them that last until the site's administrator acts
 # Reasons that an agent gives between the end of an allocation and the client's return to the queue.
-REQUEUING: Final = frozenset({*silo_causes.ALLOCATION_ENDED, "Submitting", "QueueFull"})
+REQUEUING: Final = frozenset({*silo_causes.ALLOCATION_ENDED, "Submitting", "QueueFull", "JobSuspended"})
 # Reasons that an agent gives while it starts a client, with or without a queue.
 LAUNCHING: Final = frozenset({"Pending", "Starting"})
 

@@ -126,7 +126,8 @@ class Coordinator:
         self._site_weights: Mapping[str, int] = {}  # those that count in the open attempt
         self._unsummed: list[Accepted] = []
         self._pending_receipts: dict[str, int] = {}  # of the open attempt
-        self._idle_seconds = 0.0  # the engine's, when the current phase began
+        self._idle_seconds = 0.0  # with the next: the engine's totals when the current phase began
+        self._away_seconds = 0.0
         self._failure: ev.CannotContinue | None = None  # the strategy has raised
         self.failure_frames: list[str] = []  # the traceback of that, without any value
 
@@ -276,14 +277,19 @@ class Coordinator:
         host.act(action)
 
     def _note_idle_time(self, record: RoundRecord, phase: str) -> None:
-        """Adds the idle time since the last phase to the record of the phase that ends now."""
+        """Adds the time that queues and pauses have taken to the record of the phase that ends now."""
         seconds = self.engine.idle_seconds - self._idle_seconds
-        self._idle_seconds = self.engine.idle_seconds
+        record.away_seconds += min(self.engine.away_seconds - self._away_seconds, record.seconds[phase])
+        self._begin_phase()
         if seconds:
             record.idle_seconds[phase] = round(min(seconds, record.seconds[phase]), 4)
 
-    def _open_round(self, action: do.OpenRound) -> None:
+    def _begin_phase(self) -> None:
         self._idle_seconds = self.engine.idle_seconds
+        self._away_seconds = self.engine.away_seconds
+
+    def _open_round(self, action: do.OpenRound) -> None:
+        self._begin_phase()
         self._cohort = action.cohort
         self._pending_receipts = {}
         self.recorder.open_round(action, self._host.clock(), self._host.date())

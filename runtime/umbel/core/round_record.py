@@ -24,7 +24,9 @@ class RoundRecord:
         seconds: The duration of each phase.
         client_seconds: The sum over all updates of the time from the round's opening until the update arrived, without
             queues and pauses. None unless it may be released.
-        idle_seconds: For how much of the phases train and evaluate every silo with a task was queued or paused.
+        idle_seconds: In the phases train and evaluate, if they waited for a queue or a pause: for how long the mean
+            invited silo did not compute.
+        away_seconds: For how long the mean silo was queued or paused during those phases.
         excused: Whether this abandoned attempt does not count towards maxConsecutiveAbandoned.
         withheld: The number of values that were not released, by reason.
         clipped: The number of silos whose value was outside the declared range, by phase and metric.
@@ -54,6 +56,7 @@ class RoundRecord:
     bytes_down: int = 0
     client_seconds: float | None = None
     idle_seconds: dict[str, float] = field(default_factory=dict)
+    away_seconds: float = 0.0
     excused: bool = False
     withheld: dict[str, int] = field(default_factory=dict)
     clipped: dict[str, dict[str, int]] = field(default_factory=dict)
@@ -138,6 +141,7 @@ class RoundRecord:
             "started": round(self.started, 3),
             "seconds": {phase: round(value, 4) for phase, value in self.seconds.items()},
             **({"idleSeconds": dict(self.idle_seconds)} if self.idle_seconds else {}),
+            **({"awaySeconds": round(self.away_seconds, 4)} if self.away_seconds else {}),
             "invited": counts.invited if counts else 0,
             "full": counts.full if counts else 0,
             "partial": counts.partial if counts else 0,
@@ -198,6 +202,7 @@ class RoundRecord:
             bytes_down=data["bytesDown"],
             client_seconds=data.get("clientSeconds"),
             idle_seconds=dict(data.get("idleSeconds", {})),
+            away_seconds=data.get("awaySeconds", 0.0),
             withheld=dict(data["withheld"]),
             clipped={phase: dict(counts) for phase, counts in data.get("clipped", {}).items()},
             update_error=data.get("updateError"),

@@ -1,9 +1,9 @@
 """Estimates the energy and the CO2e of a job from the records of its rounds.
 
 A client computes from the beginning of a round until its update has arrived, and while it evaluates. For the rest of
-the round it waits; the time before the round is opened does not count, and neither does the time in which the round
-only waits for queued or paused silos. What a client did that sent no update is not known: it counts as computing until
-the round closed, unless it declined. So the estimate is rather too high than too low.
+the round it waits; the time before the round is opened does not count, and neither does a client's time in a queue or a
+pause. What a client did that sent no update is not known: it counts as computing until the round closed, unless it
+declined. So the estimate is rather too high than too low.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ def footprint(records: Sequence[Record], energy: Energy) -> Footprint:
 
 
 def _open_seconds(record: Record) -> float:
-    return sum(record.seconds.values()) - record.seconds["gather"] - sum(record.idle_seconds.values())
+    return sum(record.seconds.values()) - record.seconds["gather"] - record.away_seconds
 
 
 def _computing_seconds(record: Record) -> float:

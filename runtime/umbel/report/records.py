@@ -98,7 +98,7 @@ class Record:
         client_seconds: The time from the opening of the round until each update arrived, summed over the updates. None
             if it was not released.
         seconds: The duration of each phase.
-        idle_seconds: For how much of a phase every silo with a task was queued or paused.
+        idle_seconds: With ``away_seconds``, the time in queues and pauses; see `umbel.core.round_record`.
         counts: The number of members, by outcome.
         train: The released training metrics.
         evaluate: The released evaluation metrics.
@@ -139,6 +139,7 @@ class Record:
     by_silo: Mapping[str, SiloResults] = field(default_factory=dict)  # with spec.results.bySilo, by the silo's name
     external: SiloResults | None = None  # pooled over the test silos
     idle_seconds: Mapping[str, float] = field(default_factory=dict)
+    away_seconds: float = 0.0
     absent: int = 0  # silos that every round asks, and that were not there to be invited
     restored_round: int = 0  # the one whose model this closing round has brought back
     omitted: Mapping[str, int] = field(default_factory=dict)  # training silos that are not behind a pooled value
@@ -191,6 +192,7 @@ def parse(data: Mapping[str, Any]) -> Record:
         client_seconds=None if spent is None else float(spent),
         seconds={p: float((data.get("seconds") or {}).get(p) or 0.0) for p in PHASES},
         idle_seconds=_finite(data.get("idleSeconds")),
+        away_seconds=float(data.get("awaySeconds") or 0.0),
         counts={o: _count(data.get(o)) for o in OUTCOMES},
         train=_finite(data.get("train")),
         evaluate=_finite(data.get("evaluate")),

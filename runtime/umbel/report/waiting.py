@@ -16,14 +16,14 @@ def waiting_share(records: Sequence[Record]) -> float | None:
     """Returns the share over the committed rounds, or None if none has a published sum of several silos' times.
 
     A silo waits from the arrival of its update until the training phase ends. Only silos whose updates were accepted
-    count, since nothing is known about the others. Rounds that had to wait for queued or paused silos are left out,
-    since their sums lack that time. A queue that ends while other silos still train counts as waiting.
+    count, since nothing is known about the others. Rounds with queued or paused silos are left out, since their sums
+    lack that time.
     """
     present = 0.0
     working = 0.0
     for record in records:
         arrived = record.counts["full"] + record.counts["partial"]
-        is_comparable = record.committed and arrived > 1 and not record.idle_seconds.get("train")
+        is_comparable = record.committed and arrived > 1 and not record.away_seconds
         if is_comparable and record.client_seconds is not None:
             present += arrived * record.seconds["train"]
             working += record.client_seconds

@@ -179,6 +179,10 @@ class Attempt(TrainingTask):
             self.requeued.add(silo)
 
     @property
+    def invited(self) -> int:
+        return len(self.cohort)
+
+    @property
     def last_deadline(self) -> float:
         """The deadline of the attempt, or that of an awaited member which has come back from a queue after it."""
         if not self.was_held:

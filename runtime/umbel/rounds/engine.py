@@ -155,8 +155,13 @@ class Engine:
 
     @property
     def idle_seconds(self) -> float:
-        """The time since the engine's start in which no silo computed, because they were queued or paused."""
+        """The total of `RoundRecord.idle_seconds` since the engine's start."""
         return self._state.idle_seconds
+
+    @property
+    def away_seconds(self) -> float:
+        """The total of `RoundRecord.away_seconds` since the engine's start."""
+        return self._state.away_seconds
 
     @property
     def allows_pauses(self) -> bool:

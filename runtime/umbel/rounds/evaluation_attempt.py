@@ -43,6 +43,7 @@ class EvaluationAttempt:
     unable: set[str] = field(default_factory=set)  # those in ``declined`` whose code cannot evaluate the model
     ineligible: set[str] = field(default_factory=set)  # those in ``declined`` that could do it at another time
     masked: frozenset[str] = frozenset()  # those that have answered, and are asked for the secure sum
+    examples: int = 0  # behind the answers of the silos that count toward the quorum
     is_held: bool = False
     was_held: bool = False
     awaits_test_silos: bool = False

@@ -257,6 +257,8 @@ def _on_evaluation_arrived(state: State, event: ev.EvaluationArrived) -> None:
     # Which members have a metric has no noise, so it must not decide on the best model or on an early stop.
     protects_members = state.settings.noise is not None and not state.settings.noise.in_silos
     evaluation.count(event.silo, {} if protects_members else event.metrics)
+    if event.silo not in state.membership.outside_quorum:
+        evaluation.examples += event.examples
     if event.silo in evaluation.test_silos:  # any other silo may evaluate well, and still crash in each training
         state.membership.note_result(event.silo)
     state.actions.append(do.CountEvaluation(event.silo, event.round))

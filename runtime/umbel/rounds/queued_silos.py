@@ -9,7 +9,7 @@ This applies to synchronous jobs in which every round asks every silo, without s
 - A paused silo is invited like a connected one. It is waited for until its task's deadline, and after that only if it
   is queued and the round is held.
 
-Evaluations follow the same rules. The initial and the last one are also held for queued test silos.
+Evaluations follow the same rules. The initial one, and any that may be the last, are also held for queued test silos.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ def find_absent_invitees(state: State, *, needs_counts: bool = True) -> dict[str
         return {}
     declared = membership.declared
     invitees = {silo: declared[silo] for silo in sorted(membership.queues.paused - membership.outside_quorum)}
-    if _is_quorum(state, [*membership.available().values(), *invitees.values()]):
+    if _are_present_silos_enough(state, without=state.failed_silos):
         return invitees
     for silo in sorted(list_queued(state) - membership.outside_quorum):
         if silo in declared or not needs_counts:
@@ -55,15 +55,30 @@ def find_absent_invitees(state: State, *, needs_counts: bool = True) -> dict[str
     return invitees
 
 
-def is_everybody_queued(state: State) -> bool:
+def is_everybody_queued(state: State, *, ignoring: Collection[str] = ()) -> bool:
     """Whether no silo could begin a task now. Opening it anyway would only spend privacy budget."""
     membership = state.membership
-    if not membership.queues or membership.queues.paused or membership.connected_count():
+    if not membership.queues or (membership.connected().keys() | membership.queues.paused).difference(ignoring):
         return False
     return applies(state) and bool(list_queued(state))
 
 
-def _is_quorum(state: State, examples: Collection[int]) -> bool:
+def list_failed(state: State, attempt: Attempt) -> frozenset[str]:
+    """Returns the silos whose code has failed in an attempt, or that are connected and too late.
+
+    The quorum cannot rely on them, so it may need a queued silo although enough silos are connected.
+    """
+    refused = (MemberProgress.DECLINED, MemberProgress.REJECTED)
+    failed = {silo for silo, member in attempt.cohort.items() if member.progress in refused and member.reason != DONE}
+    late = (silo for silo in attempt.training if state.now >= attempt.get_task(silo).deadline)
+    return frozenset(failed.union(filter(state.membership.is_connected, late)))
+
+
+def _are_present_silos_enough(state: State, *, without: Collection[str]) -> bool:
+    """Whether the available and the paused silos would be a quorum for a new attempt."""
+    membership = state.membership
+    paused = {silo: membership.declared[silo] for silo in membership.queues.paused - membership.outside_quorum}
+    examples = [count for silo, count in (membership.available() | paused).items() if silo not in without]
     return len(examples) >= state.settings.quorum and sum(examples) >= state.settings.min_examples
 
 
@@ -85,7 +100,7 @@ def _round_needs(state: State, attempt: Attempt, queued: set[str]) -> bool:
     if not queued or not applies(state):
         return False
     # A silo that has connected since the round opened cannot enter its sum, but can be in the next attempt.
-    if _is_quorum(state, [examples for silo, examples in membership.available().items() if silo not in queued]):
+    if _are_present_silos_enough(state, without=queued | list_failed(state, attempt)):
         return False
     in_time = (silo for silo in attempt.training if state.now < attempt.get_task(silo).deadline)
     present, returning = _split_by_presence(state, set(in_time) - queued)
@@ -138,7 +153,8 @@ def _find_needed_evaluators(state: State, evaluation: EvaluationAttempt, queued:
     certain = len((evaluation.counted | evaluation.tested) - outside) + len(present)
     # Below the quorum there may still be metrics, so a silo that has declined does not end the wait by itself.
     possible = certain + len(returning) + len(queued - outside)
-    if certain < state.settings.quorum and possible >= state.settings.least_quorum:
+    lacks_examples = not present and evaluation.examples < state.settings.min_examples
+    if (certain < state.settings.quorum or lacks_examples) and possible >= state.settings.least_quorum:
         needed |= queued - outside
     return needed
 
@@ -193,9 +209,10 @@ def may_pause(state: State, silo: str) -> bool:
 
 def list_awaited(state: State) -> Collection[str]:
     """Returns the silos whose results the open round or evaluation waits for."""
-    if state.phase is Phase.TRAINING and state.attempt is not None:
-        return state.attempt.training
-    return state.evaluation.awaited if state.phase is Phase.EVALUATING and state.evaluation is not None else ()
+    step = state.open_step
+    if step is None:
+        return ()
+    return step.training if isinstance(step, Attempt) else step.awaited
 
 
 # ---- how long the job waits
@@ -205,10 +222,8 @@ def is_waiting(state: State) -> bool:
     """Whether the job cannot go on without a queued silo."""
     if state.saved.outcome or state.settings.suspended:
         return False
-    if state.phase is Phase.TRAINING and state.attempt is not None:
-        return state.attempt.is_held
-    if state.phase is Phase.EVALUATING and state.evaluation is not None:
-        return state.evaluation.is_held
+    if state.open_step is not None:
+        return state.open_step.is_held
     membership = state.membership
     queued = list_queued(state) if state.phase is Phase.GATHERING else set()
     if not queued:
@@ -218,12 +233,16 @@ def is_waiting(state: State) -> bool:
 
 
 def count_time(state: State, seconds: float) -> None:
-    """Adds time that has passed to the waits for queues, and to the time in which no silo computes."""
+    """Adds time that has passed to the waits for queues, and to the times that the CO2 estimate leaves out."""
     membership = state.membership
     waiting = is_waiting(state)
     if waiting and (state.saved.attempt or state.saved.committed):  # the wait before round 1 does not recur
         state.saved.pace.queue_seconds += seconds
+    away = list_queued(state) | membership.queues.paused
+    state.away_seconds += seconds * len(away) / max(1, membership.member_count())
     awaited = list_awaited(state)
-    is_for_pause = not membership.queues.paused.isdisjoint(awaited)
-    if (waiting or is_for_pause) and not any(map(membership.is_connected, awaited)):
-        state.idle_seconds += seconds
+    step = state.open_step
+    if step is None:
+        state.idle_seconds += seconds * waiting
+    elif step.was_held or not membership.queues.paused.isdisjoint(awaited):
+        state.idle_seconds += seconds * (1 - sum(map(membership.is_connected, awaited)) / max(1, step.invited))

@@ -79,6 +79,7 @@ class SavedState:
     unreported: tuple[str, ...] = ()  # the metrics of model.keep and stopWhen that all evaluations so far have lacked
     withheld: dict[str, str] = field(default_factory=dict)  # `Evaluated.withheld` of all evaluations so far
     unevaluated_silos: int = 0  # those that an evaluation job's results lack
+    queued_test_silos: int = 0  # those that the latest evaluation lacks because they were queued
     without_best: int = 0  # silos whose closing updates did not have the best weights
     inherited: int = 0  # rounds of the job that this one continues
     ending: tuple[str, ...] = ()  # the reason and the message of Complete, which waits for the ends of the scripts
@@ -144,6 +145,7 @@ class SavedState:
         self.message = ""
         self.abandoned = 0
         self.active_seconds = 0.0
+        self.pace.queue_seconds = 0.0
         self.ending = ()
         self.stopping.stale = 0
         self.stopping.far = 0
@@ -164,6 +166,7 @@ class SavedState:
             **({"unreported": list(self.unreported)} if self.unreported else {}),
             **({"withheld": dict(self.withheld)} if self.withheld else {}),
             **({"unevaluated_silos": self.unevaluated_silos} if self.unevaluated_silos else {}),
+            **({"queued_test_silos": self.queued_test_silos} if self.queued_test_silos else {}),
             **({"without_best": self.without_best} if self.without_best else {}),
             **({"inherited": self.inherited} if self.inherited else {}),
             **({"ending": list(self.ending)} if self.ending else {}),
@@ -199,6 +202,7 @@ class SavedState:
             unreported=tuple(data.get("unreported", ())),
             withheld=dict(data.get("withheld", {})),
             unevaluated_silos=data.get("unevaluated_silos", 0),
+            queued_test_silos=data.get("queued_test_silos", 0),
             without_best=data.get("without_best", 0),
             inherited=data.get("inherited", 0),
             ending=tuple(data.get("ending", ())),

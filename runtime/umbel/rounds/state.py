@@ -90,13 +90,22 @@ class State:
         self.takes_best_round = 0  # the one that closing updates have to name, once they have named several
         self.without_best: set[str] = set()  # the silos whose closing updates did not have the best weights
         self.leaving: dict[str, Leaving] = {}  # the connected silos that take no further task
-        self.idle_seconds = 0.0  # in this process, in which every silo with a task was queued or paused
+        self.failed_silos: frozenset[str] = frozenset()  # in the last attempt; see `queued_silos.list_failed`
+        self.idle_seconds = 0.0  # with the next: totals of this process; see `RoundRecord`
+        self.away_seconds = 0.0
         self.actions: list[do.Action] = []
 
     @property
     def working_seconds(self) -> float:
         """The job's active time without its waits for queued silos."""
         return self.saved.active_seconds - self.saved.pace.queue_seconds
+
+    @property
+    def open_step(self) -> Attempt | EvaluationAttempt | None:
+        """The attempt or the evaluation whose results are awaited."""
+        if self.phase is Phase.TRAINING:
+            return self.attempt
+        return self.evaluation if self.phase is Phase.EVALUATING else None
 
     def end_session(self, silo: str, session: int) -> None:
         """Notes that a session has ended, or gets no further task."""

@@ -189,7 +189,7 @@ def _has_gathered(state: State, *, wanted: int, needs_counts: bool = True) -> bo
     Args:
         needs_counts: See `queued_silos.find_absent_invitees`.
     """
-    if queued_silos.is_everybody_queued(state):
+    if queued_silos.is_everybody_queued(state, ignoring=state.membership.outside_quorum if needs_counts else ()):
         return False
     available, examples = state.membership.available_totals()
     absent_invitees = queued_silos.find_absent_invitees(state, needs_counts=needs_counts)
@@ -356,6 +356,8 @@ def _cancel_training(state: State, attempt: Attempt, *, repeats: bool = False) -
 def _close_attempt(state: State, attempt: Attempt, verdict: Verdict) -> None:
     """Carries out a verdict: asks for the commit, or abandons the attempt and decides whether the job goes on."""
     attempt.closed_at = state.now
+    if state.membership.patient:
+        state.failed_silos = queued_silos.list_failed(state, attempt)
     attempt.continues = state.settings.buffered and verdict.commit and attempt.round < state.settings.total
     outcomes = _count_outcomes(state, attempt, deadline=verdict.deadline and not attempt.continues)
     if not attempt.continues:
@@ -508,7 +510,8 @@ def _open_evaluation(state: State) -> bool:
     evaluation.timeout = state.settings.evaluation_timeout
     evaluation.test_silos = state.membership.test_silos
     evaluation.is_initial = _initial_evaluation_due(state)
-    evaluation.awaits_test_silos = evaluation.is_initial or _has_last_model(state) or state.saved.is_closed
+    may_be_last = _has_last_model(state) or state.saved.is_closed or state.job.spec.rounds.stop_when.metric is not None
+    evaluation.awaits_test_silos = evaluation.is_initial or may_be_last
     if evaluation.is_initial and state.evaluation is not None:
         evaluation.attempt = state.evaluation.attempt + 1  # to the same task, a client would send its decline again
     state.evaluation = evaluation
@@ -539,6 +542,9 @@ def _step_evaluating(state: State) -> bool:
     if over and not _awaits_eligible_silos(state, evaluation):
         if state.end is None:
             _note_late_evaluators(state, evaluation)
+            state.saved.queued_test_silos = len(
+                queued_silos.list_queued(state) & evaluation.test_silos - evaluation.tested
+            )
         state.phase = Phase.RELEASING
         state.unmasking = state.masks_evaluations
         if state.unmasking:

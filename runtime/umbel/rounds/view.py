@@ -9,8 +9,6 @@ from typing import Any
 from umbel.common import job_states
 from umbel.privacy.noise import MAX_PARTICIPATIONS
 from umbel.rounds import preflight, queued_silos, reasons, transitions
-from umbel.rounds.attempt import Attempt
-from umbel.rounds.evaluation_attempt import EvaluationAttempt
 from umbel.rounds.state import Phase, State
 from umbel.rounds.warnings import (
     DEADLINE_TOO_NEAR,
@@ -104,7 +102,7 @@ def _estimate_seconds_to_end(state: State, now: float) -> float | None:
     # A round's time includes its evaluation, so a committed round counts until it is released.
     rounds_left = max(0, state.settings.total - saved.committed + saved.awaiting)
     # The time that a silo has spent in a queue says nothing about the rest of its wait, so none of it is subtracted.
-    in_queues = rounds_left * saved.pace.queue_seconds / max(1, saved.committed)
+    in_queues = rounds_left * saved.pace.queue_seconds / max(1, saved.committed - saved.inherited)
     if state.round_opened_at is None:
         return rounds_left * pace + in_queues
     in_open_round = state.working_seconds + max(0.0, now - state.now) - state.round_opened_at
@@ -132,6 +130,10 @@ def _collect_warnings(state: State) -> dict[str, str]:
         warnings |= unreported_metric_warnings(state.job, saved.unreported)
     if saved.withheld:
         warnings[METRIC_WITHHELD] = describe_withheld(saved.withheld)
+    if ended and saved.queued_test_silos:
+        count = f"{saved.queued_test_silos} of {len(state.membership.test_silos)} test silos"
+        lacking = f"the last evaluation lacks {count}, which were queued; test the model in an evaluation job"
+        warnings[SILOS_MISSING] = "; ".join(filter(None, (warnings.get(SILOS_MISSING), lacking)))
     if saved.unevaluated_silos:
         count = f"{saved.unevaluated_silos} of {len(state.membership.test_silos)} silos"
         warnings[SILOS_MISSING] = f"the results lack {count}, which did not complete the evaluation"
@@ -178,9 +180,7 @@ def _phase(state: State) -> str:
 
 
 def _deadline(state: State) -> float | None:
-    step: Attempt | EvaluationAttempt | None = None
-    if state.phase in (Phase.TRAINING, Phase.EVALUATING):
-        step = state.attempt if state.phase is Phase.TRAINING else state.evaluation
+    step = state.open_step
     if step is None or (step.is_held and not any(map(state.membership.is_connected, queued_silos.list_awaited(state)))):
         return None
     return step.last_deadline
@@ -270,8 +270,10 @@ def _explain_waiting(state: State, now: float) -> tuple[str, str]:
         queued = len(state.membership.queued())
         waiting = f"; {queued} wait in the queues of their sites" if queued else ""
         are = f"{member} is" if connected == 1 else f"{member}s are"
+        paused = len(state.membership.queues.paused - state.membership.outside_quorum)
+        also = f" and {paused} paused" if paused else ""
         step = "the evaluation" if state.job.spec.only_evaluates else "a round"
-        return reason, f"{connected} {are} connected; {step} needs {quorum}{waiting}"
+        return reason, f"{connected} {are} connected{also}; {step} needs {quorum}{waiting}"
     if len(available) < quorum:
         message = f"{len(available)} of {connected} connected {member}s are eligible; a round needs {quorum}"
         return reasons.QUORUM_NOT_ELIGIBLE, message

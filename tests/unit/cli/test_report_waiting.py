@@ -32,7 +32,7 @@ def test_the_share_is_that_of_all_silos_time_in_committed_rounds() -> None:
         make_record(5, 10, full=1, partial=1, timedOut=1, invited=3),  # 5 of 20 s
         make_record(1, 500, outcome="Abandoned"),
         make_record(1, 500, clientSeconds=None),
-        make_record(1, 500, idleSeconds={"train": 400}),
+        make_record(1, 500, awaySeconds=400),
         make_record(500),
     ]
     assert waiting.waiting_share(rounds) == pytest.approx(95 / 200)

@@ -14,6 +14,9 @@ from unit.faults.faults import Faults
 from unit.faults.server import SimulatedServer
 from unit.rounds.play import job
 
+from umbel.report import records
+from umbel.report.energy.settings import Energy
+from umbel.report.footprint import footprint
 from umbel.rounds import reasons
 
 DEADLINE = 40_000
@@ -85,10 +88,16 @@ def test_time_in_a_queue_is_not_compute_time() -> None:
     world = Centers(centers_job(), [replace(QUEUED, between_preemptions=math.inf, limit=90.0)] * 3, seed=1)
     world.run(DEADLINE)
     assert sum(record["seconds"]["train"] for record in world.history) > 1000
+    watts = Energy().model_copy(update={"client_watts": 3.6e6, "idle_watts": 3.6e6})
+    used = footprint([records.parse(record) for record in world.history], watts)
+    # At these watts, a kWh is a second. The centers know for how long they were running.
+    billed = sum(center.billed_seconds for center in world.centers)
+    assert ROUNDS * 3 * (40 + 5) <= round(used.computing) <= used.computing + used.waiting <= 1.1 * billed
     for record in world.history:
         # A center trains for 40 s, and may lose less than that at one time limit.
         assert 3 * 40 <= round(record["clientSeconds"]) <= 3 * 81
-        assert record["seconds"]["train"] - record.get("idleSeconds", {}).get("train", 0) <= 3 * 81
+        evaluating = record["seconds"]["evaluate"] - record.get("idleSeconds", {}).get("evaluate", 0)
+        assert evaluating <= 2 * 5 + 2, "an evaluation takes 5 s, and may be lost once"
 
 
 def test_an_attempt_that_a_queue_has_ended_is_recorded_as_excused(monkeypatch: pytest.MonkeyPatch) -> None:

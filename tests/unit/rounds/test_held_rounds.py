@@ -78,7 +78,7 @@ def test_silos_train_in_turn_and_each_gets_a_full_timeout() -> None:
     assert play.reason == reasons.ROUND_OPEN
     outcomes = only(play.update("s1"), do.Commit).outcomes
     assert (outcomes.full, outcomes.lost, outcomes.absent) == (3, 0, 0)
-    assert play.engine.idle_seconds == 2 * DAY
+    assert play.engine.idle_seconds == pytest.approx(2 * DAY + 99 * 2 / 3), "one of three silos computed for 99 s"
 
 
 def test_three_preemptions_in_one_round_abandon_nothing() -> None:
@@ -142,6 +142,32 @@ def test_a_silo_that_connects_late_replaces_a_queued_one_in_a_new_attempt() -> N
     actions = play.join("s3")
     assert not only(actions, do.Abandon).counted
     assert set(only(actions, do.OpenRound).cohort) == {"s0", "s1", "s3"}
+
+
+def test_paused_silos_also_replace_a_queued_one() -> None:
+    play = centers(4)
+    play.join("s0", "s1", "s2")
+    play.tell(ev.QueuedChanged(frozenset({"s3"})))
+    play.updates("s0", "s1")
+    assert pause(play, "s0")
+    play.requeue("s2")
+    assert set(only(play.join("s3"), do.OpenRound).cohort) == {"s0", "s1", "s3"}
+
+
+@pytest.mark.parametrize("fault", ["raises", "is too slow"])
+def test_a_failing_silo_does_not_replace_a_queued_one(fault: str) -> None:
+    play = centers(4, evaluation=UNEVALUATED)
+    play.join_all()
+    play.requeue("s3")
+    for _ in range(2):
+        play.updates("s0", "s1")
+        if fault == "raises":
+            play.decline("s2")
+        play.wait(DAY)
+        play.visit("s3")
+        play.committed()
+    assert of(play.done, do.Abandon) == []
+    assert only(play.done, do.Finish).outcome == "Complete"
 
 
 def test_a_silo_has_one_timeout_to_load_its_data() -> None:
@@ -309,6 +335,17 @@ def test_an_evaluation_that_cannot_be_published_waits_for_nobody() -> None:
     assert of(play.decline("s1", evaluation=True, reason="DECLINE_DONE") + play.wait(1), do.CloseEvaluation)
 
 
+def test_an_evaluation_waits_for_the_examples_of_a_queued_silo() -> None:
+    play = centers(4, privacy={"minExamples": 20})
+    play.join_all()
+    play.updates("s0", "s1", "s2", "s3")
+    play.requeue("s3")
+    play.committed()
+    assert of(play.evaluate("s0", "s1", "s2") + play.wait(DAY), do.CloseEvaluation) == [], "these have 15 examples"
+    play.visit("s3", evaluates=True)
+    assert only(play.done, do.CloseEvaluation).silos == 4
+
+
 def test_a_restarted_server_evaluates_with_silos_that_it_has_not_seen() -> None:
     earlier = after_first_commit()
     play = Centers(earlier.job, snapshot=earlier.engine.snapshot(), epoch=2)
@@ -318,9 +355,11 @@ def test_a_restarted_server_evaluates_with_silos_that_it_has_not_seen() -> None:
     assert only(play.done, do.CloseEvaluation).silos == 3
 
 
-@pytest.mark.parametrize(("total", "waits"), [(1, True), (2, False)])
-def test_only_the_last_evaluation_waits_for_a_queued_test_silo(total: int, waits: bool) -> None:
-    play = Centers(job_with_test_silo(rounds={"total": total}))
+@pytest.mark.parametrize(
+    ("rounds", "waits"), [({"total": 1}, True), ({}, False), ({"stopWhen": {"metric": "loss", "atMost": 1}}, True)]
+)
+def test_an_evaluation_that_may_be_the_last_waits_for_a_queued_test_silo(rounds: dict[str, Any], waits: bool) -> None:
+    play = Centers(job_with_test_silo(rounds=rounds))
     play.queue = frozenset({"s3"})
     for silo in ("s0", "s1", "s2"):
         play.start(silo)
@@ -331,6 +370,30 @@ def test_only_the_last_evaluation_waits_for_a_queued_test_silo(total: int, waits
         play.wait(DAY)
         assert only(play.start("s3"), do.SendTask).evaluation
         assert of(play.evaluate("s3"), do.CloseEvaluation)
+
+
+def test_a_job_whose_scripts_end_early_warns_of_a_queued_test_silo() -> None:
+    play = Centers(job_with_test_silo(app={"script": "train.py", "sample": "s"}))
+    play.queue = frozenset({"s3"})
+    for silo in ("s0", "s1", "s2"):
+        play.start(silo)
+    play.whole_round()
+    assert play.engine.view(play.now).warnings == {}
+    for attempt in (1, 2):  # the second one would let the test silo's script end
+        for silo in ("s0", "s1", "s2"):
+            play.tell(ev.Declined(silo, 2, attempt, evaluation=False, reason="DECLINE_DONE"))
+    assert play.phase == "Complete"
+    assert "lacks 1 of 1 test silos, which were queued" in play.restart().engine.view(play.now).warnings["SilosMissing"]
+
+
+def test_no_round_opens_while_only_a_test_silo_is_connected() -> None:
+    play = Centers(job_with_test_silo())
+    for silo in ("s0", "s1", "s2"):
+        play.start(silo)
+    play.tell(ev.Suspended())
+    play.requeue("s0", "s1", "s2")
+    play.join("s3")
+    assert of(play.tell(ev.Resumed()) + play.wait(DAY), do.OpenRound) == []
 
 
 def test_the_initial_evaluation_waits_for_a_queued_test_silo() -> None:
@@ -411,6 +474,8 @@ def test_the_estimate_has_the_mean_wait_for_queues() -> None:
         play.committed()
     assert play.engine.view(play.now).seconds_to_end == 6 * 110
     assert play.restart().engine.view(play.now + 5).seconds_to_end == 6 * 110
+    continued = play.restart(play.engine.snapshot() | {"inherited": 2})
+    assert continued.engine.view(continued.now).seconds_to_end == 6 * (10 + 400 / 2)
 
 
 # ---- pausing

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from umbel.common.silo_causes import OF_THE_CLIENT, WAITS
+from umbel.common.silo_causes import OF_THE_CLIENT
 from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import Observed
 from umbel_operator.hub.planning.participants import SiloStatus
@@ -29,8 +29,8 @@ def queued_or_requeuing(silos: Collection[SiloStatus], observed: Observed) -> fr
 
 
 def crashed_silos(silos: Iterable[SiloStatus]) -> frozenset[str]:
-    """Returns the members whose clients have exited with an error. Their next start may go through a queue too."""
-    absent = (silo for silo in silos if silo.member and not silo.ready and silo.reason not in WAITS)
+    """Returns the members whose clients have failed. An agent reports a failure until the next client runs."""
+    absent = (silo for silo in silos if silo.member and not silo.ready)
     return frozenset(silo.participant.name for silo in absent if silo.failure or silo.reason in OF_THE_CLIENT)
 
 

@@ -126,7 +126,16 @@ def requeuing_after(world: World, *reports: str) -> list[bool]:
 def test_a_slurm_client_is_requeuing_between_two_allocations() -> None:
     world = started()
     world.silo("hospital-b", has_pods=False, uses_slurm=True)
-    for reason in ("Preempted", "NodeFailed", "TimeLimit", "Stopped", "Ending", "Submitting", "QueueFull"):
+    for reason in (
+        "Preempted",
+        "NodeFailed",
+        "TimeLimit",
+        "Stopped",
+        "Ending",
+        "Submitting",
+        "QueueFull",
+        "JobSuspended",
+    ):
         assert requeuing_after(world, reason, "Running") == [True, False]
     assert requeuing_after(world, "Pending", "Queued", "Starting") == [True, False, True]
     assert requeuing_after(world, "Failed", "OutOfMemory", "StoppedEarly") == [False] * 3
