@@ -17,11 +17,13 @@ import click
 
 from umbel.cli.addresses import Url
 from umbel.cli.client_console import set_up_logging
+from umbel.cli.client_jobs import JobLimit, check_jobs
 from umbel.cli.client_run import ClientOptions, Connect, run_client
 from umbel.cli.folder_checks import IDENTITY, check_identity, check_state
 from umbel.cli.stopping import until_stopped
 from umbel.client.channel.requests import ClientSetup
 from umbel.client.connection import giving_up
+from umbel.client.eligibility.gate import Gate
 from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.eligibility.rest import Rest
 from umbel.client.environment import variables, workdir
@@ -84,6 +86,13 @@ STOP_SECONDS = 10.0  # less than the grace period that a pod or `umbel run` give
     default="",
     metavar="FILE",
     help="When this silo takes part: a file with the fields of eligibility in a site file, or {…} in JSON.",
+)
+@click.option(
+    "--jobs",
+    type=JobLimit(),
+    metavar="N|all",
+    help="For a device of a pool: keep running, and take part in N successive jobs at this address, or in all of them. "
+    "Each job costs its own privacy budget.",
 )
 @click.option("--report", type=click.Path(path_type=Path), help="File to which the end of the job is reported as JSON.")
 @click.option(
@@ -153,6 +162,7 @@ def client_command(
     in_pod: bool,
     token: tuple[str, str] | None,
     eligibility: str,
+    jobs: float | None,
     report: Path | None,
     stop_seconds: float,
     ranks: int,
@@ -171,6 +181,9 @@ def client_command(
     0. Tracebacks of your code are printed here and nowhere else. At TERM the client ends its training early, sends the
     result, and ends with exit code 75.
 
+    A device of a pool connects only while it is eligible and has data. With --jobs it then waits for the next job, and
+    STATE/model.safetensors is the newest final model.
+
     If Slurm's srun starts several tasks, they are one client and train together.
     """
     set_up_logging(log_file)
@@ -179,7 +192,11 @@ def client_command(
     reports = [*((ending.MARK, ending.MESSAGE) if in_pod else ()), *((report,) if report else ())]
     giving_up.forget(state)
     server_host = server_name or urlsplit(server).hostname or ""
-    _check_readable(data, state, reports, lambda: _connector(server, _credentials(tls), server_host)())
+    is_device = not silo and _is_pool(tls)
+    if not is_device:  # a device waits for its data
+        _check_readable(data, state, reports, lambda: _connector(server, _credentials(tls), server_host)())
+    elif data is not None and os.path.exists(data) and not _is_readable(data):
+        raise CliError(f"--data {data}: cannot be read; check its permissions")
     check_state(state)
     if in_pod and ending.MARK.exists():
         return asyncio.run(until_stopped(ending.wait_to_be_stopped()))
@@ -197,9 +214,13 @@ def client_command(
         dataset=dataset,
         data=str(data.absolute()) if data else None,
         paths=paths,
+        is_device=is_device,
     )
     setup = replace(setup, table=_table_settings(table))
     approved = None if privacy is None else privacy_file.read(privacy)
+    if jobs is not None:
+        conflicts = {"--pod": in_pod, "--report": report is not None, "several ranks": max(ranks, where.size) > 1}
+        check_jobs(jobs, approved, is_device=is_device, conflicts=conflicts)
     setup = replace(setup, shares_exceptions=share_exceptions and not (approved and approved.terms.noise))
     if privacy is not None:
         setup = replace(setup, privacy=str(privacy.absolute()))
@@ -220,6 +241,8 @@ def client_command(
         local_ranks=ranks,
         weight=weight or 0,
         pause_after=_pause_after(),
+        gate=Gate(guard, data and data.absolute(), credentials.certificate) if is_device and credentials else None,
+        jobs=jobs,
     )
     return run_client(
         setup,
@@ -277,8 +300,12 @@ def _table_settings(file: Path | None) -> dict[str, Any] | None:
     return tables.from_file(file)
 
 
+def _is_readable(data: Path) -> bool:
+    return os.access(data, os.R_OK | (os.X_OK if data.is_dir() else 0))
+
+
 def _check_readable(data: Path | None, state: Path, reports: list[Path], connect: Connect) -> None:
-    if data is not None and not os.access(data, os.R_OK | (os.X_OK if data.is_dir() else 0)):
+    if data is not None and not _is_readable(data):
         giving_up.note(failure.Failure(failure.DATA), state, reports)
         with contextlib.suppress(UmbelError):  # of other options
             asyncio.run(giving_up.tell_server(failure.Failure(failure.DATA), connect))
@@ -291,6 +318,18 @@ def _credentials(tls: Path | None) -> Credentials | None:
     check_identity(tls)
     certificate, key, bundle = (tls / name for name in IDENTITY)
     return Credentials(certificate, key, bundle)
+
+
+def _is_pool(tls: Path | None) -> bool:
+    """Whether the folder has a pool's certificate. `_identity` reports one that cannot be read."""
+    if tls is None:
+        return False
+    from umbel.wire import pki  # imports cryptography, which other clients do not need
+
+    try:
+        return pki.owner(tls / IDENTITY[0])[0] == "pool"
+    except (OSError, ValueError):
+        return False
 
 
 def _identity(silo: str, credentials: Credentials | None) -> tuple[str, Credentials | None]:

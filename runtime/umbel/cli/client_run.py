@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 import signal
 from collections.abc import Awaitable, Callable, Coroutine
@@ -18,8 +19,11 @@ from umbel.client.channel.process import CodeFault, DiskFault, Process
 from umbel.client.channel.requests import ClientSetup
 from umbel.client.connection import already_ended, fence, giving_up
 from umbel.client.connection.code_check import CodeCheck
+from umbel.client.connection.device_member import DeviceMember
 from umbel.client.connection.member import NotApproved, Paused, RefusedError
+from umbel.client.connection.successive_jobs import SuccessiveJobs
 from umbel.client.connection.training_member import TrainingMember
+from umbel.client.eligibility.gate import Gate
 from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.eligibility.rest import Rest
 from umbel.client.environment import workdir
@@ -30,9 +34,9 @@ from umbel.client.ranks.local import local_ranks
 from umbel.client.ranks.place import Place
 from umbel.client.reporting import ending
 from umbel.client.reporting.time_totals import Timekeeper
+from umbel.client.storage.job_ledger import MODEL, JobLedger
 from umbel.client.work.user_code import UserCode
 from umbel.common import exit_codes, job_states
-from umbel.common.failure import MEMORY, POLICY, Failure
 from umbel.common.script_command import ScriptCommand
 from umbel.errors import CliError
 from umbel.privacy.terms import PrivacyFile
@@ -54,6 +58,8 @@ class ClientOptions(NamedTuple):
     Attributes:
         rank_host: The address at which the other ranks reach the first rank. If empty, its host name is used.
         pause_after: The idle seconds after which the client pauses, or None if it stays.
+        gate: The conditions under which a pool's device connects; None for a named silo.
+        jobs: The value of --jobs, which is infinite for ``all``.
     """
 
     place: Place
@@ -67,6 +73,8 @@ class ClientOptions(NamedTuple):
     local_ranks: int
     weight: int
     pause_after: float | None = None
+    gate: Gate | None = None
+    jobs: float | None = None
 
 
 def run_client(
@@ -85,6 +93,10 @@ def run_client(
         with workdir.provided(scratch, alone=options.place.size == 1 and not options.token) as own:
             if approved is not None and approved.terms.program:
                 work = _answer(replace(setup, workdir=own), connect, credentials, approved, options)
+            elif options.jobs is not None:
+                work = _take_part_in_jobs(
+                    replace(setup, workdir=own, algorithm=algorithm), connect, credentials, options
+                )
             else:
                 run = _follow if options.place.rank else partial(_take_part, approved=approved, timekeeper=timekeeper)
                 work = run(replace(setup, workdir=own, algorithm=algorithm), connect, credentials, options)
@@ -133,18 +145,13 @@ async def _saying_why(work: Awaitable[int], setup: ClientSetup, connect: Connect
     except (CodeFault, NotApproved, SiloTooSmall) as error:
         if isinstance(error, SiloTooSmall) and ending.MESSAGE in options.reports:
             ending.say_too_small(error.advised)
-        failure = _failure_of(error)
+        failure = giving_up.failure_of(error)
         if failure:
             failure = failure.shared(setup.shares_exceptions)
             giving_up.note(failure, Path(setup.state), options.reports)
-            await giving_up.tell_server(failure, connect)
+            if options.gate is None or await options.gate.find_obstacle() is None:
+                await giving_up.tell_server(failure, connect)
         raise
-
-
-def _failure_of(error: CodeFault | NotApproved | SiloTooSmall) -> Failure | None:
-    if isinstance(error, SiloTooSmall):
-        return Failure(MEMORY) if "memory" in error.advised else None
-    return Failure(POLICY) if isinstance(error, NotApproved) else error.why
 
 
 async def _follow(setup: ClientSetup, connect: Connect, credentials: Credentials | None, options: ClientOptions) -> int:
@@ -168,6 +175,8 @@ async def _take_part(
     async def take_part() -> None:
         state = Path(setup.state)
         if options.reports:
+            if options.gate is not None and ending.final_job(state):
+                await options.gate.wait_until_open()
             job = await already_ended.ended_job(state, connect)
             if job:
                 return ending.say_ended(job_states.COMPLETE, state, job, options.reports)
@@ -186,18 +195,7 @@ async def _take_part(
             ended = await _prepare(setup, connect, credentials, approved, options)
             if ended:
                 return ended
-            check = CodeCheck.if_asked(setup.client, setup.paths)
-            member = TrainingMember(
-                code,
-                connect,
-                timing=None,
-                guard=options.guard,
-                rest=options.rest,
-                protection=protection,
-                weight=options.weight,
-                code_check=check,
-                pause_after=options.pause_after,
-            )
+            member = _make_member(setup, code, connect, protection, options)
             return await member.run(), code.job_uid
 
         if options.place.size == options.local_ranks == 1:
@@ -221,6 +219,92 @@ async def _take_part(
     status = await until_stopped(_fenced(take_part(), options.token) if options.token else take_part(), leave)
     ignore_term()
     return status
+
+
+async def _take_part_in_jobs(
+    setup: ClientSetup, connect: Connect, credentials: Credentials | None, options: ClientOptions
+) -> int:
+    """Runs a device with --jobs."""
+    state = Path(setup.state)
+    member: TrainingMember | None = None
+
+    async def take_part(ledger: JobLedger, uid: str, folder: Path) -> None:
+        nonlocal member
+        protection = Protection(
+            Path(setup.privacy) if setup.privacy else None,
+            setup.silo,
+            folder,
+            credentials,
+            device_state=state,
+            charge_job=partial(ledger.charge, uid),
+        )
+        process = Process(replace(setup, state=str(folder), stored_model=str(state / MODEL)))
+        code = UserCode(process, folder, shares_exceptions=setup.shares_exceptions)
+        member = _make_member(setup, code, connect, protection, options, job_uid=uid)
+        try:
+            await member.run()
+        finally:
+            member = None
+            process.shared.close()
+
+    async def follow_jobs() -> None:
+        assert options.gate is not None, "only a device has --jobs"
+        with JobLedger.locked(state, options.jobs or math.inf) as ledger:
+            await _check_import(setup)
+            await SuccessiveJobs(
+                ledger, connect, partial(take_part, ledger), gate=options.gate, rest=options.rest
+            ).run()
+
+    async def leave() -> None:
+        if member is not None:
+            await member.leave(options.stop_seconds)
+
+    status = await until_stopped(_fenced(follow_jobs(), options.token) if options.token else follow_jobs(), leave)
+    ignore_term()
+    return status
+
+
+async def _check_import(setup: ClientSetup) -> None:
+    """Imports the user's client now, since the first job may be weeks away. Raises CodeFault."""
+    process = Process(setup)
+    code = UserCode(process, Path(setup.state))
+    try:
+        await code.begin()
+    finally:
+        await code.close()
+        process.shared.close()
+
+
+def _make_member(
+    setup: ClientSetup,
+    code: UserCode,
+    connect: Connect,
+    protection: Protection,
+    options: ClientOptions,
+    job_uid: str | None = None,
+) -> TrainingMember:
+    if options.gate is not None:
+        return DeviceMember(
+            code,
+            connect,
+            options.gate,
+            guard=options.guard,
+            rest=options.rest,
+            protection=protection,
+            weight=options.weight,
+            code_check=CodeCheck(setup.client, setup.paths, is_device=True),
+            job_uid=job_uid,
+        )
+    return TrainingMember(
+        code,
+        connect,
+        guard=options.guard,
+        rest=options.rest,
+        protection=protection,
+        weight=options.weight,
+        code_check=CodeCheck.if_asked(setup.client, setup.paths),
+        pause_after=options.pause_after,
+    )
 
 
 async def _prepare(

@@ -10,7 +10,7 @@ The wire process, which implements the protocol:
 connection      main loop: joins the job, and reconnects until it has ended
 work            does one task: fetches its model, calls the user's process, and sends the result
 privacy         enforces the terms that the silo has approved
-eligibility     decides whether a device may work now
+eligibility     decides whether a device may connect and work now
 protocol        protocol messages, the running task with its buffers, and the current session
 
 The user's process:

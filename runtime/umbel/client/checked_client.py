@@ -136,7 +136,7 @@ class CheckedClient(Caller):
         if begins and self.files is not None:
             self.files.begin({name: a for name, a in made.arrays.items() if matches(name, local)})
 
-    def count(self) -> int:
+    def count(self, *, allow_zero: bool = False) -> int:
         """Returns how many examples the silo has now. Raises AppError."""
         self._task = NO_TASK
         seeding.seed_globals(self.job.seed, 0, self._info.silo)
@@ -144,6 +144,8 @@ class CheckedClient(Caller):
         number = _or_app_error("num_examples", lambda: self._app.num_examples(self.context("", call)))
         if isinstance(self._app, ScriptClient):
             self.forward_remarks(self._info.silo, call.report)
+        if number == 0 and allow_zero:
+            return 0
         if number == 0 and ROLE_KEY in self.job.config:
             raise AppError("`num_examples` returned 0; in a test silo, it has to count the held-out examples", DATA)
         if number == 0:

@@ -47,7 +47,7 @@ class ParticipationCount:
         try:
             # Two clients of one device would have two names, and could both be in one sum.
             fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            self._counts = _read_counts(self._path)
+            self._counts = read_counts(self._path)
         except BlockingIOError:
             self.close()
             raise CountUnusable(f"{state}: another client counts its participations here; stop that one") from None
@@ -77,7 +77,7 @@ class ParticipationCount:
         self._lock.close()
 
 
-def _read_counts(path: Path) -> dict[str, int]:
+def read_counts(path: Path) -> dict[str, int]:
     """Returns the stored participation counts, which are empty if the file does not exist.
 
     Raises:

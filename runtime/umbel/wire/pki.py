@@ -67,6 +67,12 @@ def expiry(pem: bytes) -> float:
     return x509.load_pem_x509_certificate(pem).not_valid_after_utc.timestamp()
 
 
+def validity(pem: bytes) -> tuple[float, float]:
+    """Returns when the first certificate of PEM bytes begins and ends, in Unix time. Raises ValueError."""
+    certificate = x509.load_pem_x509_certificate(pem)
+    return certificate.not_valid_before_utc.timestamp(), certificate.not_valid_after_utc.timestamp()
+
+
 def owner(path: Path) -> tuple[str, str]:
     """Returns whom a client certificate belongs to, as (kind, name): a silo or a pool. Raises OSError, ValueError."""
     uris = names_in(path.read_bytes(), x509.UniformResourceIdentifier)

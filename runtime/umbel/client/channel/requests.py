@@ -33,6 +33,8 @@ class ClientSetup:
         answers_questions: Whether the job runs a program instead of training.
         table: The site's settings for reading the dataset.
         shares_exceptions: Whether an exception's type and location may leave the silo.
+        is_device: Whether the client is a pool's device, which may have no examples yet.
+        stored_model: Where a device with --jobs keeps its newest final model. If set, a job's tensors are checked.
     """
 
     client: str
@@ -49,6 +51,8 @@ class ClientSetup:
     answers_questions: bool = False
     table: dict[str, Any] | None = None
     shares_exceptions: bool = False
+    is_device: bool = False
+    stored_model: str = ""
 
     def for_trial(self) -> ClientSetup:
         """Returns the setup of a process whose files are kept apart from the job's."""

@@ -22,6 +22,8 @@ from umbel.wire.transport import Connection, TransportError
 log = logging.getLogger("umbel.client")
 
 ANSWER_SECONDS = 60.0  # until a server that is just being started answers
+# With these in its Hello, a client is welcomed to any training job.
+ALL_FEATURES = (*TRAINING_FEATURES, SECURE_AGGREGATION, CARRIES, EXAMPLE_PRIVACY, BY_SILO, NO_SCALING)
 
 
 async def ended_job(
@@ -63,9 +65,7 @@ async def _ask_uid(connection: Connection) -> str:
     silo."""
     try:
         session = await connection.session()
-        await session.send(
-            hello((*TRAINING_FEATURES, SECURE_AGGREGATION, CARRIES, EXAMPLE_PRIVACY, BY_SILO, NO_SCALING))
-        )
+        await session.send(hello(ALL_FEATURES))
         async for message in session:
             return message.welcome.job_uid
         raise TransportError("the server ended the session", retry=True)

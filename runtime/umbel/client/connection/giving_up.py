@@ -12,14 +12,26 @@ import json
 from collections.abc import Awaitable, Callable, Collection
 from pathlib import Path
 
+from umbel.client.channel.process import CodeFault
+from umbel.client.connection.member import NotApproved, RefusedError
 from umbel.client.protocol.messages import hello
 from umbel.client.reporting import ending
 from umbel.common import files
-from umbel.common.failure import FILE, Failure
+from umbel.common.failure import FILE, MEMORY, POLICY, Failure
+from umbel.sizing.silo import SiloTooSmall
 from umbel.wire import failures
 from umbel.wire.transport import Connection, TransportError
 
 ANSWER_SECONDS = 3.0
+
+
+def failure_of(error: CodeFault | RefusedError | SiloTooSmall) -> Failure | None:
+    """Returns the reason that others may learn, or None if there is none to tell."""
+    if isinstance(error, SiloTooSmall):
+        return Failure(MEMORY) if "memory" in error.advised else None
+    if isinstance(error, RefusedError):
+        return Failure(POLICY) if isinstance(error, NotApproved) else None
+    return error.why
 
 
 def note(failure: Failure, state: Path, reports: Collection[Path]) -> None:

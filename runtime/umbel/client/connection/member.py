@@ -49,6 +49,10 @@ class ComeBack(UmbelError):
         self.seconds = seconds
 
 
+class StayAway(UmbelError):
+    """This device cannot take a task now, so it has closed its session."""
+
+
 class Paused(UmbelError):
     """The server has agreed to a pause, so the client exits until its agent starts it again."""
 
@@ -179,13 +183,19 @@ class Member(ABC):
                 outcome = await self._run_session()
                 if outcome is not None:
                     return outcome
-                pause = self._backoff.next()
+                pause = self._next_pause()
+            except StayAway:
+                pause = self._timing.first_retry
             except ComeBack as dismissal:
                 log.info("%s", dismissal)
                 pause = dismissal.seconds
                 if self._rest is not None:
                     self._rest.begin(pause)
             await asyncio.sleep(pause)
+
+    def _next_pause(self) -> float:
+        """Returns the seconds to wait after a session has failed."""
+        return self._backoff.next()
 
     async def _run_session(self) -> str | None:
         """Runs one session. Returns the job's outcome, or None if the client has to reconnect."""
@@ -237,7 +247,7 @@ class Member(ABC):
                 await self._welcome(link, message.welcome)
                 welcomed = True
             elif kind == "refused":
-                _raise_refusal(message.refused)
+                raise_refusal(message.refused)
             elif kind is None:
                 pass  # a message of a later version, which may be ignored
             elif not welcomed:
@@ -265,7 +275,7 @@ class Member(ABC):
         self._link.set(link)
 
 
-def _raise_refusal(refused: pb.Refused) -> None:
+def raise_refusal(refused: pb.Refused) -> None:
     name = pb.RefusalReason.Name(refused.reason) if refused.reason in pb.RefusalReason.values() else "REFUSED"
     text = f"the server refused this client: {name}: {refused.message}"
     if refused.permanent:

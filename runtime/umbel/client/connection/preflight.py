@@ -41,6 +41,8 @@ async def run(code: UserCode, welcome: pb.Welcome, fetch: Callable[[], Awaitable
     await code.renew(trial=True)
     try:
         await code.join(welcome)
+        if not code.examples:  # a device without data has nothing to try
+            return
         await fetch()
         await _train_and_evaluate(code, welcome.preflight, trains=ROLE_KEY not in messages.job(welcome).config)
     except asyncio.CancelledError:  # the client ends, and must not wait for the call

@@ -181,6 +181,7 @@ class TrainingMember(Member):
             with self._first_task.preparing():
                 await self._join(link, welcome)
         self._require_same_job(welcome)
+        await self._before_declaring()
         self._protection.baselines.join(welcome, self._data.at_start)
         self._tasks.check_epoch(welcome.epoch)
         self._code.buffer_values = BUFFER_VALUES in welcome.features or self._protection.aggregation.needs_buffer_values
@@ -202,6 +203,9 @@ class TrainingMember(Member):
         log.info("%s: connected, %d examples declared", welcome.job, self._code.examples)
         if self._pause_timer is not None:
             self._pause_timer.restart(link)
+
+    async def _before_declaring(self) -> None:
+        """Called when the client has joined the job. A device may still leave here."""
 
     async def _declare_when_debited(self) -> None:
         log.info("preflight: passed; the ledger is debited when the other silos have passed too")

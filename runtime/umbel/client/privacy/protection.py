@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import json
 import logging
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict, replace
 from pathlib import Path
 
@@ -56,6 +56,8 @@ class Protection:
         old_encoding: Whether the silo accepts secure sums without carries.
         notes_rounds: Whether to record the rounds in which an update was sent. For ``pod_messages``, see `sent_rounds`.
         preparing: Whether the client answers the questions of spec.prepare.
+        device_state: With --jobs, the folder that outlasts the job's ``state``. It has the participation counts.
+        charge_job: With --jobs, counts this job on the disk. It is called before each task, and raises OSError.
 
     Attributes:
         noise: Set if this silo has to train by DP-SGD.
@@ -73,6 +75,8 @@ class Protection:
         notes_rounds: bool = False,
         pod_messages: Sequence[Path] = (),
         preparing: bool = False,
+        device_state: Path | None = None,
+        charge_job: Callable[[], None] | None = None,
     ) -> None:
         approved = privacy_file.read(file) if file else None
         terms = approved.terms if approved else None
@@ -84,6 +88,8 @@ class Protection:
         self.silo = silo
         self.baselines = OwnBaselines(approved, silo, state)
         self._state = state
+        self._device_state = device_state or state
+        self._charge_job = charge_job
         self._notes_rounds = notes_rounds
         self._pod_messages = pod_messages
         self._sent: sent_rounds.SentRounds | None = None
@@ -173,7 +179,7 @@ class Protection:
             return 0
         self._max_participations = noise["max_participations"]
         if self._participations is None:
-            self._participations = ParticipationCount(self._state, welcome.job_uid)
+            self._participations = ParticipationCount(self._device_state, welcome.job_uid)
         return self._participations.remaining(self._max_participations)
 
     def open_upload_note(self, welcome: pb.Welcome) -> None:
@@ -211,6 +217,12 @@ class Protection:
             if self._upload_note.may_count(task.oldest_round):
                 log.info("round %d: declined, as an update from before this device's restart may be in it", task.round)
                 running.reply = running.declined(pb.DECLINE_NOT_ELIGIBLE)
+                return False
+        if self._charge_job is not None:
+            try:
+                self._charge_job()
+            except OSError as error:
+                running.reply = self._decline_uncharged(running, error)
                 return False
         await self.aggregation.prepare(running)
         # Work that is kept from an earlier attempt was charged then. Its noisy result reveals nothing new.

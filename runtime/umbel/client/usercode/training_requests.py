@@ -21,6 +21,7 @@ from umbel.client.scripts.client import ScriptClient
 from umbel.client.scripts.start import SharedModel
 from umbel.client.storage.client_files import ClientFiles
 from umbel.client.usercode.led_rank import LedRank
+from umbel.client.usercode.tensor_check import check_tensors
 from umbel.common.failure import POLICY
 from umbel.common.processes.child import ChildMessage
 from umbel.common.script_command import ScriptCommand
@@ -73,6 +74,8 @@ class TrainingRequests:
         if ":" in job.algorithm and job.algorithm != self._setup.algorithm:
             remedy = "allow it in the site file's policy, or start the client with --algorithm"
             raise AppError(f"the job wants to run {job.algorithm} in this silo; {remedy}", POLICY)
+        if self._setup.stored_model:
+            check_tensors(self._app, job, Path(self._setup.stored_model))
         if isinstance(self._app, LedClient) and self._place.size > 1:
             self._led = LedRank(self._app, self._info, job, self._place, self._setup.rendezvous)
             if self._place.rank:
@@ -99,7 +102,7 @@ class TrainingRequests:
         if self._led is not None and self._place.rank:
             self._led.follow()
             return 0
-        examples = self._joined.count()
+        examples = self._joined.count(allow_zero=self._setup.is_device)
         if self._led is not None and not self._led.release():
             raise AppError("a rank was lost while the examples were counted; see the log")
         return examples

@@ -136,6 +136,11 @@ class TaskRunner:
         await self._code.idle()
 
     @property
+    def is_answering(self) -> bool:
+        """Whether the server still waits for this client's answer to a task."""
+        return self._answering is not None and not self._answering.done()
+
+    @property
     def keeps_work(self) -> bool:
         """Whether a task is open, or there is work in memory for another attempt at it."""
         running = self._running
@@ -368,7 +373,7 @@ class TaskRunner:
         except CodeFault as error:
             log.error("%s; the silo's last count stays", error)
             return
-        if self._code.examples != before:
+        if self._code.examples not in (before, 0):  # a device without examples disconnects instead
             self._protection.declares(self._code.examples)
             link = await self._link.get()
             with contextlib.suppress(TransportError):
@@ -379,5 +384,6 @@ class TaskRunner:
         if self._guard is not None:
             await self._guard.until_eligible()
         link = await self._link.get()
-        with contextlib.suppress(TransportError):
-            await link.send(declare(self._code.examples))
+        if self._code.examples:
+            with contextlib.suppress(TransportError):
+                await link.send(declare(self._code.examples))

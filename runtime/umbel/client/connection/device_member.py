@@ -1,0 +1,152 @@
+"""The sessions of a pool's device, which is connected only while it can take a task.
+
+The server counts every connected device as available. So a device that is not eligible, or has no data, stays away, and
+one that becomes so closes its session once it has answered its task.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+
+from umbel.client.channel.process import CodeFault
+from umbel.client.connection.code_check import CodeCheck
+from umbel.client.connection.device_retries import DeviceBackoff, explain_certificate
+from umbel.client.connection.member import RefusedError, StayAway, Timing
+from umbel.client.connection.training_member import TrainingMember
+from umbel.client.eligibility.gate import Gate
+from umbel.client.eligibility.guard import EligibilityGuard
+from umbel.client.eligibility.rest import Rest
+from umbel.client.privacy.protection import Protection
+from umbel.client.protocol.current_link import Link
+from umbel.client.work.user_code import UserCode
+from umbel.common.backoff import Backoff
+from umbel.common.protocol_features import COMPARES_CODE
+from umbel.wire import umbel_pb2 as pb
+from umbel.wire.transport import Connection
+
+log = logging.getLogger("umbel.client")
+
+RECOUNT_SECONDS = 60.0  # the longest time between two counts of a device without examples
+NO_EXAMPLES_SECONDS = 86_400.0  # then it asks the server again, since another job's config may select other rows
+
+
+class JobReplaced(RefusedError):
+    """Another job runs at the server's address than the one that this device has joined."""
+
+    def __init__(self) -> None:
+        super().__init__(
+            "another job runs at this address now; start the client again, with --jobs to follow successive jobs"
+        )
+
+
+class DeviceMember(TrainingMember):
+    """A device's part in one job.
+
+    Args:
+        job_uid: The job to which the state folder belongs. By default it is the first one that the server names.
+        backoff: The pauses between sessions.
+    """
+
+    def __init__(
+        self,
+        code: UserCode,
+        connect: Callable[[], Awaitable[Connection]],
+        gate: Gate,
+        *,
+        timing: Timing | None = None,
+        guard: EligibilityGuard | None = None,
+        rest: Rest | None = None,
+        protection: Protection | None = None,
+        weight: int = 0,
+        code_check: CodeCheck | None = None,
+        job_uid: str | None = None,
+        backoff: Backoff | None = None,
+    ) -> None:
+        super().__init__(
+            code, connect, timing, guard=guard, rest=rest, protection=protection, weight=weight, code_check=code_check
+        )
+        self._gate = gate
+        self._job_uid = job_uid
+        self._backoff = backoff or DeviceBackoff()
+        self._is_storing = False
+        self._explained_certificate = False
+
+    # ---- between sessions
+
+    async def _until_ready(self) -> None:
+        if self._tasks.is_answering:  # the result of a task is still due, as `onLoss` says
+            return
+        await self._gate.wait_until_open()
+        if self._code.examples and not self._tasks.keeps_work:
+            await self._recount()
+        if self._code.joined and not self._code.examples:
+            await self._wait_for_examples()
+
+    async def _recount(self) -> None:
+        """The device may have been away for days, and its data may be gone."""
+        try:
+            await self._code.count()
+        except CodeFault as error:
+            log.error("%s; the device's last count stays", error)
+
+    async def _wait_for_examples(self) -> None:
+        log.info("this device has no data yet (`num_examples` returned 0); waiting without a connection")
+        clock = asyncio.get_running_loop().time
+        give_up_at = clock() + NO_EXAMPLES_SECONDS
+        backoff = Backoff(self._gate.every, RECOUNT_SECONDS, fixed=1.0)
+        while not self._code.examples and clock() < give_up_at:
+            await asyncio.sleep(backoff.next())
+            await self._gate.wait_until_open()
+            await self._code.count()
+        await self._gate.wait_until_open()
+
+    def _next_pause(self) -> float:
+        pause = super()._next_pause()
+        return min(pause, self._timing.longest_retry) if self._tasks.is_answering else pause
+
+    def _log_outage(self, cause: str) -> None:
+        explanation = explain_certificate(cause)
+        if explanation is None:
+            super()._log_outage(cause)
+        elif not self._explained_certificate:
+            self._explained_certificate = True
+            log.error("%s", explanation)
+
+    # ---- in a session
+
+    async def _welcome(self, link: Link, welcome: pb.Welcome) -> None:
+        if self._job_uid not in (None, welcome.job_uid):
+            raise JobReplaced
+        self._job_uid = welcome.job_uid
+        self._explained_certificate = False
+        await super()._welcome(link, welcome)
+
+    async def _before_declaring(self) -> None:
+        # The digests may be larger than the rest of Welcome, and are compared only once.
+        if self._code_check and self._code_check.has_compared and COMPARES_CODE in self._optional_features:
+            self._optional_features.remove(COMPARES_CODE)
+        if await self._has_to_leave():  # loading the data may have taken long
+            raise StayAway
+
+    async def _read_messages(self, link: Link) -> str | None:
+        reading = asyncio.ensure_future(super()._read_messages(link))
+        try:
+            while not (await asyncio.wait({reading}, timeout=self._gate.every))[0]:
+                if self._link.is_up and await self._has_to_leave() and not reading.done():
+                    raise StayAway
+            return reading.result()
+        finally:
+            reading.cancel()
+            await asyncio.gather(reading, return_exceptions=True)
+
+    async def _has_to_leave(self) -> bool:
+        if not self._code.examples and not self._link.is_up:  # the server refuses a Declare without examples
+            return True
+        is_unable = not self._code.examples or await self._gate.find_obstacle() is not None
+        return is_unable and not self._tasks.is_answering and not self._is_storing
+
+    async def _store(self, link: Link, finished: pb.Finished) -> None:
+        self._is_storing = True
+        await super()._store(link, finished)
