@@ -488,6 +488,31 @@ spec:
                     type: integer
                     format: int64
                     minimum: 0
+                devices:
+                  description: The devices of a pool.
+                  type: object
+                  properties:
+                    connected:
+                      type: integer
+                      format: int64
+                      minimum: 0
+                    resting:
+                      description: Devices that have trained, and stay away for spec.pool.restSeconds.
+                      type: integer
+                      format: int64
+                      minimum: 0
+                    nextReturn:
+                      description: When the first resting device returns.
+                      type: string
+                      format: date-time
+                    handoverUntil:
+                      description: Until when the server of a Complete job serves the final model.
+                      type: string
+                      format: date-time
+                    certificateExpiry:
+                      description: When the oldest certificate that the devices use expires.
+                      type: string
+                      format: date-time
                 silos:
                   description: The participants.
                   type: object
@@ -503,7 +528,7 @@ spec:
                       format: int64
                       minimum: 0
                     summary:
-                      description: Both, as 3/4.
+                      description: Both, as 3/4. For a pool, the connected and the resting devices.
                       type: string
                       maxLength: 64
                     queued:

@@ -32,6 +32,7 @@ SILO_STATES = ("Ready", "Unknown", "Invited", "Suspended")
 PHASES = ("Progressing", job_states.SUSPENDED, *job_states.ENDED)
 IN_LINE = ("WaitingForApproval", "WaitingForTurn")  # nothing is wrong with such a job, and nothing of it runs
 WAITING = ("Starting", "WaitingForSilos", "WaitingForQueuedSilos", "WaitingForEndpoint", "TooFewSilos", *IN_LINE)
+WAITING += ("WaitingForRestingDevices",)
 FAILURES = (
     "TooManyAbandoned",
     "PreflightFailed",

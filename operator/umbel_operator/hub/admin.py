@@ -41,6 +41,7 @@ READ = (
     "privacy",
     "silos",
     "queued",
+    "devices",
 )
 
 

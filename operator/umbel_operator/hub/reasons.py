@@ -29,6 +29,7 @@ TRAINING: Final = "Training"
 SERVER_NOT_ANSWERING: Final = "ServerNotAnswering"  # also a reason of ServerReady
 WAITING_FOR_SILOS: Final = "WaitingForSilos"
 WAITING_FOR_QUEUED_SILOS: Final = "WaitingForQueuedSilos"  # the server's reason has the same name
+WAITING_FOR_RESTING_DEVICES: Final = "WaitingForRestingDevices"  # the same
 TOO_MANY_DENIALS: Final = "too many silos have denied the job"  # begins a message of that reason, for `umbel status`
 TOO_MANY_REFUSALS: Final = "too few silos allow the job"  # the same, if a site file refuses it
 WAITING_FOR_ENDPOINT: Final = "WaitingForEndpoint"

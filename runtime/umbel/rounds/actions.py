@@ -99,12 +99,14 @@ class EndSession:
     Attributes:
         reason: A name of the protocol's RefusalReason: NOT_A_MEMBER, REPLACED, COME_BACK or PAUSED.
         retry_after: The seconds after which the member should reconnect, or 0 for any time.
+        rests: Whether that time includes ``pool.restSeconds``.
     """
 
     silo: str
     session: int
     reason: str
     retry_after: float = 0.0
+    rests: bool = False
 
 
 @value

@@ -55,4 +55,5 @@ def replace_finished(state: State, attempt: Attempt) -> None:
         silo, examples = attempt.standby.popitem()
         if state.membership.is_available(silo):
             attempt.start_standby(silo, examples, state.settings, state.now)
+            state.membership.note_invited([silo], training=True)
             state.send_training(silo, attempt)

@@ -57,6 +57,13 @@ class Declared:
 
 
 @value
+class ModelRequested:
+    """A device of a pool has asked for a model, which shows that it has accepted its task."""
+
+    silo: str
+
+
+@value
 class Left:
     """A session has ended, for any reason."""
 
@@ -350,6 +357,7 @@ Event = (
     | Loading
     | ClientFailed
     | Declared
+    | ModelRequested
     | Left
     | Leaving
     | PauseAsked

@@ -31,6 +31,8 @@ def handle(state: State, event: ev.Event) -> None:
             _on_update_arrived(state, event)
         case ev.Joined():
             _on_joined(state, event)
+        case ev.ModelRequested():
+            state.membership.confirm_task(event.silo)
         case ev.Loading():
             state.membership.begin_loading(event.silo, state.now)
         case ev.ClientFailed():
@@ -197,6 +199,7 @@ def _on_update_arrived(state: State, event: ev.UpdateArrived) -> None:
         state.actions.append(do.Reject(event.silo, *refusal))
         return
     assert state.attempt is not None
+    state.membership.confirm_task(event.silo)
     if state.settings.has_script and scripts.excludes_update(state, event):
         state.attempt.finish(event.silo, MemberProgress.DECLINED, DONE)
         state.actions.append(do.Reject(event.silo, "ROUND_CLOSED", ""))
@@ -219,26 +222,36 @@ def _on_update_arrived(state: State, event: ev.UpdateArrived) -> None:
 def _on_update_spoiled(state: State, event: ev.UpdateSpoiled) -> None:
     attempt = state.attempt_for(event.silo, event.round, event.attempt)
     if attempt is not None and event.reason != "TRUNCATED":
+        state.membership.confirm_task(event.silo)
         attempt.finish(event.silo, MemberProgress.REJECTED, event.reason)
 
 
 def _on_declined(state: State, event: ev.Declined) -> None:
-    if event.evaluation:
-        evaluation = state.get_open_evaluation(event.round, event.attempt)
-        if evaluation is None:
-            return
-        evaluation.decline(event.silo, event.reason)
-    else:
-        attempt = state.attempt_for(event.silo, event.round, event.attempt)
-        if attempt is None:
-            return
-        is_late_report = event.reason == LATE_REPORT
-        state.saved.late_report |= is_late_report
-        attempt.finish(event.silo, MemberProgress.DECLINED, DONE if is_late_report else event.reason)
+    was_open = _close_declined_task(state, event)
+    # The first declines may have closed a pool's round already. The later ones must not be invited again either.
+    if not was_open and state.job.spec.pool is None:
+        return
     if event.reason == NOT_ELIGIBLE:
         state.membership.mark_ineligible(event.silo)
     elif event.reason == BUDGET_SPENT and state.settings.max_participations:
         state.membership.mark_spent(event.silo)
+    elif was_open:
+        state.membership.confirm_task(event.silo)
+
+
+def _close_declined_task(state: State, event: ev.Declined) -> bool:
+    """Returns whether the task was still open."""
+    if event.evaluation:
+        evaluation = state.get_open_evaluation(event.round, event.attempt)
+        if evaluation is not None:
+            evaluation.decline(event.silo, event.reason)
+        return evaluation is not None
+    attempt = state.attempt_for(event.silo, event.round, event.attempt)
+    if attempt is not None:
+        is_late_report = event.reason == LATE_REPORT
+        state.saved.late_report |= is_late_report
+        attempt.finish(event.silo, MemberProgress.DECLINED, DONE if is_late_report else event.reason)
+    return attempt is not None
 
 
 def _on_evaluation_arrived(state: State, event: ev.EvaluationArrived) -> None:
@@ -254,6 +267,7 @@ def _on_evaluation_arrived(state: State, event: ev.EvaluationArrived) -> None:
     if answer is not None:
         state.actions.append(do.Reject(event.silo, *answer))
         return
+    state.membership.confirm_task(event.silo)
     # Which members have a metric has no noise, so it must not decide on the best model or on an early stop.
     protects_members = state.settings.noise is not None and not state.settings.noise.in_silos
     evaluation.count(event.silo, {} if protects_members else event.metrics)

@@ -43,6 +43,7 @@ WAITING_FOR_MEMBER_LIST: Final = "WaitingForMemberList"
 WAITING_FOR_MEMBERS: Final = "WaitingForMembers"  # during gatherSeconds
 QUORUM_NOT_CONNECTED: Final = "QuorumNotConnected"  # after gatherSeconds
 QUORUM_NOT_ELIGIBLE: Final = "QuorumNotEligible"  # enough are connected, but some are not eligible
+DEVICES_RESTING: Final = "WaitingForRestingDevices"  # a pool has its quorum again when these return
 PREPARING: Final = "Preparing"
 PREFLIGHT: Final = "Preflight"
 WAITING_FOR_LEDGERS: Final = "WaitingForLedgers"  # the hub then lets the agents debit the job

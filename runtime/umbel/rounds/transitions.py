@@ -230,6 +230,7 @@ def _open_round(state: State) -> bool:
     number = state.saved.attempt + 1
     _drop_absent_stragglers(state)
     invited, standby = select_cohort(state, goal, round, number)
+    state.membership.note_invited(invited, training=True)
     invited |= queued_silos.find_absent_invitees(state)
     state.saved.attempt = number
     if number == 1:

@@ -29,7 +29,7 @@ from umbel.server.served_model import ServedModel
 from umbel.server.state_saver import StateSaver
 from umbel.server.telemetry.logs import Log
 from umbel.server.telemetry.publication import Publication
-from umbel.server.telemetry.silo_table import TRAINING
+from umbel.server.telemetry.silo_table import EVALUATION, TRAINING
 from umbel.server.uploads.incoming import Uploads
 from umbel.server.worker_thread import SMALL_BYTES, WorkerThread, to_the_end
 from umbel.wire import umbel_pb2 as pb
@@ -210,6 +210,8 @@ class EngineDriver:
                 self._sessions.silos.close_evaluation()
             case do.SendTask():
                 self._sessions.send(action.session, self._task(action))
+                if self._sessions.fleet:
+                    self._sessions.fleet.faults.note_invitation(EVALUATION if action.evaluation else TRAINING)
             case do.SendWrapUp():
                 self._sessions.send(action.session, messages.wrap_up(action))
             case do.SendCancel():
@@ -217,8 +219,7 @@ class EngineDriver:
             case do.SendExtension():
                 self._sessions.send(action.session, messages.extension(action, self._timeout_for_members()))
             case do.EndSession():
-                delay = self._returns.delay(action.retry_after, time.monotonic()) if action.retry_after else 0.0
-                self._sessions.end(action.session, messages.refused(action.reason, delay))
+                self._end_session(action)
             case do.OpenRound():
                 self._prepared = self._submitted
                 self._publication.training_opened()
@@ -234,6 +235,12 @@ class EngineDriver:
         if isinstance(action, do.Abandon | do.Release):
             self._saver.round_ended()
             self._records.note_warnings(self.view())
+
+    def _end_session(self, action: do.EndSession) -> None:
+        delay = self._returns.delay(action.retry_after, time.monotonic()) if action.retry_after else 0.0
+        self._sessions.end(action.session, messages.refused(action.reason, delay))
+        if self._sessions.fleet and delay:
+            self._sessions.fleet.note_sent_away(delay, rests=action.rests)
 
     def _form(self, action: do.SendTask) -> tuple[int, str]:
         """Returns the version of a task's model, and its codec."""
@@ -297,6 +304,8 @@ class EngineDriver:
         self._sessions.handover.patience = self.engine.patience
         self._sessions.handover.expect_paused(self.engine.paused, self.engine.timeout)
         self._sessions.finish(self.farewell, has_model=end.outcome == job_states.COMPLETE)
+        if self._sessions.fleet:
+            self._sessions.fleet.note_end(end.outcome)
         self.finished.set()
 
     def farewell(self, silo: str) -> pb.ServerMessage:

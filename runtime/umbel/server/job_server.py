@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import signal
 import time
 from collections.abc import Callable, Sequence
@@ -15,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from umbel.algorithms import with_forces
-from umbel.common import cores, job_states
+from umbel.common import cores, files, job_states
 from umbel.common.job_code import main_digests
 from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import GlobalModel
@@ -30,7 +31,7 @@ from umbel.sdk.data_names import file_metadata
 from umbel.secure_aggregation.server_side import aggregation_of
 from umbel.server.engine_driver import EngineDriver
 from umbel.server.handlers.federation_service import FederationService
-from umbel.server.members import handover
+from umbel.server.members import fleet, handover
 from umbel.server.members.join_limit import JoinLimit
 from umbel.server.members.sessions import Sessions
 from umbel.server.model_records import ModelRecords
@@ -83,6 +84,7 @@ class JobServer:
         self._traffic = Traffic()
         self._traces = tracing.traces(job.metadata.namespace, job.metadata.name, version("umbel"), log)
         silos = SiloTable(job, state.get("silos", None if state and start.round else {}))
+        self._fleet = _restore_fleet(job, options)
         self._publication = Publication(
             job,
             options.uid,
@@ -97,13 +99,14 @@ class JobServer:
             traces=self._traces,
             silos=silos,
             initial_file=_open_initial_file(job, options.state, released.get("initial")),
+            fleet=self._fleet,
         )
         history = options.state / "history.jsonl"
         self._trackers = Trackers(job, options.uid, history, lambda text: log("tracking_failed", reason=text))
         self._publication.tracking = self._trackers.active
         if start.info is not None:
             self._publication.checkpointed(start.info)
-        self._sessions = Sessions(silos)
+        self._sessions = Sessions(silos, self._fleet)
         self._sessions.code_paths = tuple(options.paths)
         if start.info is not None:
             self._sessions.handover.expect(silo.name for silo in job.spec.silos)
@@ -116,6 +119,8 @@ class JobServer:
         self._control = OperatorControl(self._driver, self._publication, self._settings, log, self._sessions.waker)
         self._ended_before = self._driver.engine.view(time.monotonic()).phase in job_states.ENDED
         silos.restore_final(options.state, ended=self._ended_before)
+        if self._fleet and start.info is not None and not self._ended_before:
+            self._fleet.note_resumed()
         self._service = partial(
             FederationService,
             uid=options.uid,
@@ -162,6 +167,7 @@ class JobServer:
         # A server that resumes does not build the model, so the modules are those that the first one has found.
         modules = [*self._start.modules, *origin.read_code(options.state, options.uid)]
         started = replace(started, code=main_digests(self._job.spec.app.reference, options.paths, modules))
+        self._sessions.main_digests = started.code
         rows_at = self._publication.silos.rows
         return ModelRecords(options.state, started, self._settings.of, rows_at, self._log)
 
@@ -255,6 +261,7 @@ class JobServer:
             for task in (*helpers, rounds, stop):
                 task.cancel()
             await asyncio.gather(*helpers, rounds, stop, return_exceptions=True)
+            await self._save_fleet()
             self._sessions.end_all()
             await ports.close()
             self._worker.close()
@@ -266,6 +273,7 @@ class JobServer:
         await self._driver.run()
         if not self._driver.finished.is_set():
             return
+        await self._save_fleet()
         ended = self._driver.view()
         self._sessions.silos.store_final(self._options.state, ended.phase, ended.reason)
         edits = {name: value for name, (_, value) in self._driver.engine.snapshot()["edits"].items()}
@@ -275,6 +283,25 @@ class JobServer:
             await asyncio.to_thread(self._trackers.finish, self._driver.view().phase, self._publication.model_path)
             self._publication.tracking = False
         await self._linger()
+        await self._serve_returning_devices()
+
+    async def _serve_returning_devices(self) -> None:
+        """Waits until the end of a pool's handover. That is a date, and the clock may be set meanwhile."""
+        if self._fleet is None or not self._fleet.handover_seconds_left():
+            return
+        self._sessions.handover.close()
+        self._log("handover", seconds=round(self._fleet.handover_seconds_left()))
+        while seconds_left := self._fleet.handover_seconds_left():  # noqa: ASYNC110 - time alone changes the answer
+            await asyncio.sleep(min(seconds_left, FLUSH_SECONDS))
+
+    async def _save_fleet(self) -> None:
+        if self._fleet is None:
+            return
+        content = json.dumps(self._fleet.to_json()).encode()
+        try:
+            await self._worker.run(partial(files.replace, self._options.state / fleet.FILE, content, durable=True))
+        except OSError as error:
+            self._saver.disk_failed(error)
 
     async def _linger(self) -> None:
         """Wait until the silos have stored the final model, and the operator or observer has read the outcome.
@@ -296,17 +323,24 @@ class JobServer:
         uri = self._publication.output_uri
         if not uri or self._driver.view().phase != job_states.COMPLETE:
             return
+        if self._fleet and self._fleet.exported:  # a restart during the handover must not overwrite a later job's model
+            self._publication.output_written()
+            return
         try:
             await asyncio.to_thread(model_uri.export, self._publication.model_path, uri)
             await asyncio.to_thread(self._records.export, uri, self._model.version)
+            if self._fleet:
+                self._fleet.exported = True
+                await self._save_fleet()
             self._publication.output_written()
         except model_uri.ModelUriError as error:
             self._publication.output_failed(str(error))
 
     async def _flush(self) -> None:
-        """Publishes the traffic once a minute while no round is open."""
+        """Once a minute, saves a pool's counts, and publishes the traffic if no round is open."""
         while True:
             await asyncio.sleep(FLUSH_SECONDS)
+            await self._save_fleet()
             if self._driver.view().phase in (job_states.GATHERING, job_states.SUSPENDED, *job_states.ENDED):
                 self._publication.flush(self._uploads.bytes_held)
 
@@ -345,6 +379,12 @@ def _open_initial_file(job: FederatedJob, state: Path, record: dict[str, Any] | 
     if record is None and not job.spec.evaluation.initial:
         return None
     return History(state / INITIAL_FILE, [record] if record else [])
+
+
+def _restore_fleet(job: FederatedJob, options: Options) -> fleet.Fleet | None:
+    if job.spec.pool is None:
+        return None
+    return fleet.Fleet(job, fleet.read_saved(options.state), is_supervised=bool(options.operator or options.observer))
 
 
 def _global_model(job: FederatedJob, start: StartingState) -> GlobalModel:

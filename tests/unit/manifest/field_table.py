@@ -176,6 +176,7 @@ ROWS: dict[str, Row] = {
     "pool.name": Row("watches", "phones", POOL),
     "pool.waiting": Row(777, beside=POOL),
     "pool.restSeconds": Row(77, beside=POOL),
+    "pool.handoverSeconds": Row(77, beside=POOL),
     "server.transports": Row(["grpc", "http"]),
     "server.resources.requests": Row({"cpu": "2"}),
     "server.resources.limits": Row({"cpu": "2"}),

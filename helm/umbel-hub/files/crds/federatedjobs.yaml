@@ -3508,11 +3508,19 @@ spec:
                     default: 2000
                     format: int64
                   restSeconds:
-                    description: How long a device stays away after a round in which it was selected.
+                    description: How long a device stays away after a round in which it has trained.
                     type: integer
                     minimum: 0
                     maximum: 10000000
                     default: 0
+                    format: int64
+                  handoverSeconds:
+                    description: How long the server of a Complete job still serves the final model to
+                      returning devices. By default, until 24 hours after the last return time that it
+                      gave to a device. Without a hub, the default is 0.
+                    type: integer
+                    minimum: 0
+                    maximum: 100000000
                     format: int64
               server:
                 description: The server's transports and its pod.
@@ -4310,6 +4318,31 @@ spec:
                   type: integer
                   format: int64
                   minimum: 0
+              devices:
+                description: The devices of a pool.
+                type: object
+                properties:
+                  connected:
+                    type: integer
+                    format: int64
+                    minimum: 0
+                  resting:
+                    description: Devices that have trained, and stay away for spec.pool.restSeconds.
+                    type: integer
+                    format: int64
+                    minimum: 0
+                  nextReturn:
+                    description: When the first resting device returns.
+                    type: string
+                    format: date-time
+                  handoverUntil:
+                    description: Until when the server of a Complete job serves the final model.
+                    type: string
+                    format: date-time
+                  certificateExpiry:
+                    description: When the oldest certificate that the devices use expires.
+                    type: string
+                    format: date-time
               silos:
                 description: The participants.
                 type: object
@@ -4325,7 +4358,7 @@ spec:
                     format: int64
                     minimum: 0
                   summary:
-                    description: Both, as 3/4.
+                    description: Both, as 3/4. For a pool, the connected and the resting devices.
                     type: string
                     maxLength: 64
                   queued:

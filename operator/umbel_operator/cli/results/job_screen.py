@@ -49,6 +49,7 @@ NEXT = {
     reasons.WAITING_FOR_APPROVAL: "ask the administrators of these silos to run `umbel agent approve`",
     reasons.WAITING_FOR_SILOS: "ask the administrators of the silos that are not connected",
     reasons.WAITING_FOR_QUEUED_SILOS: "wait; the time counts toward spec.activeDeadlineSeconds, which you can raise",
+    reasons.WAITING_FOR_RESTING_DEVICES: "wait; the time counts toward spec.activeDeadlineSeconds, which you can raise",
     reasons.WAITING_FOR_ENDPOINT: "if this lasts, check spec.server.expose with the hub's administrator",
     reasons.WAITING_FOR_EARLIER_JOB: "let the job of spec.continueFrom end, or correct that name in a new job",
     reasons.TOO_FEW_SILOS: "compare spec.siloSelector with `umbel silo list`, or ask the hub's administrator for silos",
@@ -125,6 +126,16 @@ def _count_queued(job: Object) -> str:
     return f"{silos['queued']} of {silos['total']} silos" if silos.get("queued") else ""
 
 
+def _describe_devices(status: Object) -> Iterator[str]:
+    devices = status.get("devices") or {}
+    if devices:
+        yield status["silos"]["summary"]
+    if "handoverUntil" in devices:
+        yield f"the handover of the final model ends at {devices['handoverUntil']}"
+    if "certificateExpiry" in devices:
+        yield f"the pool's certificate expires at {devices['certificateExpiry']}"
+
+
 def _only_evaluates(job: Object) -> bool:
     return {silo.get("role") for silo in job["spec"].get("silos") or ()} == {"Evaluate"}
 
@@ -154,6 +165,7 @@ def lines(job: Object, *, now: float | None = None, all_silos: bool = False, age
     yield from (_labeled("updates", line) for line in _cut_short(status))
     if queued := _count_queued(job):
         yield _labeled("queued", queued)
+    yield from (_labeled("devices", line) for line in _describe_devices(status))
     privacy = status.get("privacy") or {}
     if "epsilon" in privacy:
         yield _labeled("privacy", f"ε {privacy['epsilon']:.3g} spent")

@@ -38,7 +38,7 @@ from umbel_operator.cli.results.pruning import (
     with_submitter,
 )
 from umbel_operator.cli.table import show
-from umbel_operator.conditions import find, is_true
+from umbel_operator.conditions import find, is_true, seconds
 from umbel_operator.kube import FEDERATED_JOB, PVC, ApiError, Kube, Object
 from umbel_operator.volume_reader import POLL_SECONDS
 
@@ -321,11 +321,14 @@ async def readable(
 
 
 async def _being_released(kube: Kube, volume: volumes.ModelVolume) -> bool:
-    """Whether the job has ended and its server still exists."""
-    conditions = _conditions(await job_of(kube, volume))
+    """Whether the job has ended and its server is about to stop. A server that still serves a pool is not."""
+    job = await job_of(kube, volume)
+    conditions = _conditions(job)
     stopped = find(conditions, "ServerReady").get("reason", "Ended") == "Ended"
     if is_true(conditions, job_states.COMPLETE):
-        return not (stopped and volume.has_final_model)
+        until = ((job or {})["status"].get("devices") or {}).get("handoverUntil")
+        stays = until is not None and seconds(until) > time.time()
+        return not ((stopped or stays) and volume.has_final_model)
     return is_true(conditions, job_states.FAILED) and not stopped
 
 

@@ -125,7 +125,12 @@ class JobController:
             now = time.time()
             times = update_round_times(before.times, status, now)
             status = {name: value for name, value in status.items() if name not in COUNTDOWNS}
-            since = before.unchanged_since if status == before.status else now
+            # Devices come and go also while a round hangs.
+            is_unchanged = before.status is not None and {**status, "devices": None} == {
+                **before.status,
+                "devices": None,
+            }
+            since = before.unchanged_since if is_unchanged else now
             answer = ServerAnswer(status, unchanged_since=since, times=times)
         except Unreachable as error:
             refused = isinstance(error, NotListening)

@@ -91,6 +91,20 @@ def with_earlier_job(made: Object, name: str, uid: str) -> Object:
     return made
 
 
+def beside_earlier_server(made: Object, uid: str) -> Object:
+    """Makes a server prefer the node of the job that it continues. The server of a pool keeps its volume attached there
+    throughout its handover."""
+    made = copy.deepcopy(made)
+    term = {
+        "labelSelector": {"matchLabels": {names.JOB_UID: uid, names.COMPONENT: SERVER}},
+        "topologyKey": "kubernetes.io/hostname",
+    }
+    affinity = made["spec"]["template"]["spec"].setdefault("affinity", {}).setdefault("podAffinity", {})
+    preferred = affinity.setdefault("preferredDuringSchedulingIgnoredDuringExecution", [])
+    preferred.append({"weight": 100, "podAffinityTerm": term})
+    return made
+
+
 def _pod(job: JobIdentity, manifest: FederatedJob, settings: HubSettings) -> Object:
     server = manifest.spec.server
     pod: Object = {

@@ -81,7 +81,8 @@ def job_stage(
             outcome = _without_an_answer(job, observed.server, pod, now)
     if outcome is not None:
         lingering = lingers(outcome, obj, observed, pod, now)
-        return JobStage(outcome, started, lingering, "Running" if lingering else "Finished", 1.0 if lingering else None)
+        again = max(1.0, (handover_end(obj, observed) or now) - now) if lingering else None
+        return JobStage(outcome, started, lingering, "Running" if lingering else "Finished", again)
     if suspended:
         return JobStage(None, None, False, "Suspended")
     return JobStage(None, started, True, "Running", overdue - now)
@@ -234,6 +235,19 @@ def foreign_objects(observed: Observed) -> str | None:
     return f"{', '.join(foreign)} {are} to somebody else; give the job another name, or remove what is not needed"
 
 
+def devices_of(obj: Object, observed: Observed) -> Object:
+    """Returns status.devices: the server's report, or the last one while it is restarted. Empty without a pool."""
+    before = (obj.get("status") or {}).get("devices") or {}
+    reported = (observed.server.status or {}).get("devices") or before
+    return {"handoverUntil": before["handoverUntil"], **reported} if "handoverUntil" in before else reported
+
+
+def handover_end(obj: Object, observed: Observed) -> float | None:
+    """Returns until when the server of a Complete job serves the devices of its pool, or None if it does not."""
+    until = devices_of(obj, observed).get("handoverUntil")
+    return seconds(until) if until else None
+
+
 def lingers(outcome: JobOutcome, obj: Object, observed: Observed, pod: PodState, now: float) -> bool:
     """Whether the server still hands the final model to the silos. It does not if the operator ended the job itself."""
     if find((obj.get("status") or {}).get("conditions"), reasons.SERVER_READY).get("reason") == reasons.ENDED:
@@ -246,6 +260,11 @@ def lingers(outcome: JobOutcome, obj: Object, observed: Observed, pod: PodState,
     # The outcome is recorded first, also for a job that is being deleted, since the server's answer goes with its pod.
     if (observed.server.status or {}).get("handedOver") and recorded_outcome(obj.get("status") or {}):
         return False
+    until = handover_end(obj, observed)
+    if until is not None and "deletionTimestamp" in obj["metadata"]:
+        return recorded_outcome(obj.get("status") or {}) is None
+    if until is not None and now < until:  # also without a pod, which the StatefulSet creates again
+        return True
     # An older server exits instead. After a crash, the pod also shows an earlier end, which does not count.
     has_ended = pod.ended is not None and pod.ended >= int(outcome.at)
     limit = LINGER_SECONDS

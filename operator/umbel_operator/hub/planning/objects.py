@@ -94,6 +94,9 @@ def _server_objects(view: JobView) -> Iterator[Object]:
     earlier = earlier_job.recorded(view.obj)
     if earlier and earlier_job.is_mounted(view.obj, observed):
         stateful_set = pod.with_earlier_job(stateful_set, earlier["name"], earlier["uid"])
+        if job.spec.pool:
+            beside = pod.beside_earlier_server(stateful_set, earlier["uid"])
+            stateful_set = unless_made_earlier(beside, stateful_set, _live(view, stateful_set))
     annotations = {
         **_reader_annotations(stateful_set["spec"]["template"]["spec"], view.settings.servers),
         names.TOTAL: str(job.spec.rounds.total),

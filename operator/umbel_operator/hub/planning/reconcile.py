@@ -432,7 +432,7 @@ def _seconds_until_next_reconcile(view: JobView) -> float:
     if view.observed.pod_node_lost is not None:
         moments.append(view.observed.pod_node_lost + NODE_LOST_SECONDS - now)
     ttl = view.job.spec.ttl_seconds_after_finished
-    if stage.outcome is not None and ttl is not None:
+    if stage.outcome is not None and ttl is not None and not stage.server_runs:
         moments.append(stage.outcome.at + ttl - now)
     return max(1.0, min(moments))
 

@@ -24,6 +24,7 @@ from umbel_operator.hub.planning.admission import BEFORE_PLACEMENT
 from umbel_operator.hub.planning.job_stage import (
     SILENT_CAUSES,
     JobStage,
+    devices_of,
     foreign_objects,
     is_training,
     waits_for_queued_silos,
@@ -86,6 +87,7 @@ def build(view: JobView, pod: PodState, waiting: str) -> dict[str, Any]:
     conditions += [*_admitted(view), *silo_table.conditions(rows, before), *_training_warning(answer, before)]
     conditions += [*_edits_without_effect(view), *final_model.conditions(view, rows)]
     round_ = _round(job, answer, before.get("round") or {}, ended="completionTime" in before)
+    devices = _devices(view)
     status: dict[str, Any] = {
         "observedGeneration": generation,
         "conditions": merge(before.get("conditions") or (), conditions, generation, view.now),
@@ -104,7 +106,8 @@ def build(view: JobView, pod: PodState, waiting: str) -> dict[str, Any]:
         ("warnings", _warnings(answer) if answer else before.get("warnings")),
         ("model", view.model),
         ("privacy", _privacy(view, answer.get("privacy") or before.get("privacy") or {})),
-        ("silos", _silos(view.silos, stage, before, answer, rows) | _count_queued(view)),
+        ("silos", _silos(view.silos, stage, before, answer, rows) | _count_queued(view) | _summarize(devices)),
+        ("devices", devices),
         ("silosNotReady", _not_ready(view)),
         ("endpoint", view.url or before.get("endpoint")),
         (ANSWERED_BY, last_answering_process(obj, view.observed) if stage.server_runs else None),
@@ -188,6 +191,24 @@ def _count_queued(view: JobView) -> dict[str, int]:
         return {}
     count = max(len(_queued(view)), (view.observed.server.status or {}).get("queued", 0))
     return {"queued": count} if count else {}
+
+
+def _devices(view: JobView) -> Object:
+    """Builds status.devices. Without a server nobody is connected, and nobody counts the resting devices."""
+    devices = devices_of(view.obj, view.observed)
+    if view.stage.server_runs or not devices:
+        return devices
+    return {"connected": 0} | {
+        name: devices[name] for name in ("handoverUntil", "certificateExpiry") if name in devices
+    }
+
+
+def _summarize(devices: Object) -> dict[str, str]:
+    """Builds a pool's status.silos.summary, which `kubectl get` prints."""
+    if not devices:
+        return {}
+    resting = f", {devices['resting']} resting (next {devices['nextReturn']})" if "nextReturn" in devices else ""
+    return {"summary": f"{devices['connected']} connected{resting}"}
 
 
 def _outside_interference(view: JobView) -> Iterable[Condition]:
@@ -358,6 +379,8 @@ def _progressing(view: JobView, pod: PodState, waiting: str) -> Condition:
         return Condition(type_, "True", reasons.STARTING, "the silos are starting their clients")
     if waits_for_queued_silos(server):
         return Condition(type_, "True", reasons.WAITING_FOR_QUEUED_SILOS, answer["message"])
+    if answer["reason"] == reasons.WAITING_FOR_RESTING_DEVICES:
+        return Condition(type_, "True", answer["reason"], answer["message"])
     if not is_training(server):
         hint = "" if answer["reason"] in (PREFLIGHT, PREPARING, WAITING_FOR_LEDGERS) else _reachability(view)
         return Condition(type_, "True", reasons.WAITING_FOR_SILOS, _too_many_denials(view) or answer["message"] + hint)

@@ -79,7 +79,14 @@ class Pool(Part):
         description="Maximum number of idle devices that stay connected. The others are told when to come back.",
     )
     rest_seconds: Integer = Field(
-        default=0, ge=0, le=10**7, description="How long a device stays away after a round in which it was selected."
+        default=0, ge=0, le=10**7, description="How long a device stays away after a round in which it has trained."
+    )
+    handover_seconds: Integer | None = Field(
+        default=None,
+        ge=0,
+        le=10**8,
+        description="How long the server of a Complete job still serves the final model to returning devices. By "
+        "default, until 24 hours after the last return time that it gave to a device. Without a hub, the default is 0.",
     )
 
 

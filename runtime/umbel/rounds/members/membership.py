@@ -155,6 +155,12 @@ class Membership:
     def mark_spent(self, silo: str) -> None:
         """Notes that a member has no participations left. Only devices of a pool have such a bound."""
 
+    def note_invited(self, silos: Collection[str], *, training: bool) -> None:
+        """Notes that these members get a task now. A standby gets its task after its selection, or never."""
+
+    def confirm_task(self, silo: str) -> None:
+        """Notes that a member has accepted its task. Only the devices of a pool rest for that."""
+
     def note_leaving(self, silo: str, *, was_training: bool) -> None:
         if was_training:
             self._left_while_training.add(silo)

@@ -8,6 +8,10 @@ Under maxParticipations, a device says how many tasks it has left when it joins.
 not selected. That only avoids declined tasks: the bound itself is kept by the device, in
 `umbel.privacy.participation_count`.
 
+Only a device that has accepted its task rests, or loses a participation. The protocol has no message for that, and a
+decline may arrive after its round has closed. So a task counts as accepted once the device has asked for the model, or
+has sent a result or a failure.
+
 Nothing is kept about a device once it has left, except until the next round opens if it has left during the last one.
 """
 
@@ -77,7 +81,7 @@ class PoolMembership(Membership):
         name: The pool's name. Each device's name begins with the pool's name and a slash.
         updates: The number of updates wanted in each round.
         waiting: The maximum number of devices that stay connected without a task.
-        rest: The seconds for which a selected device stays away afterwards, or 0 for no rest.
+        rest: The seconds for which a device stays away after it has accepted a training task, or 0 for no rest.
     """
 
     sampled = True
@@ -96,6 +100,8 @@ class PoolMembership(Membership):
         self._seen = 0  # devices that could have been idle since the last round opened
         self._cohort: set[str] = set()  # the devices of the last round
         self._evaluating: set[str] = set()
+        self._unconfirmed: dict[str, bool] = {}  # devices that have not accepted their task yet; True for a training
+        self._due_rest: set[str] = set()
         self._dismissed: list[EndSession] = []
         self._spent: set[str] = set()  # they stay connected while there is room, to get the final model
 
@@ -109,7 +115,7 @@ class PoolMembership(Membership):
             self.mark_spent(silo)
             may_owe_result = silo in self._cohort or silo in self._evaluating
             if len(self.sessions) > self._waiting and not may_owe_result:
-                self._dismiss(silo, self._pace.seconds())
+                self._dismiss(silo)
         else:
             self._spent.discard(silo)
             self._pace.arrived()
@@ -130,15 +136,24 @@ class PoolMembership(Membership):
         session = self.sessions.get(silo)
         # The device may not have counted the task that it declines. In a new session it declares its count again.
         if session and (len(self.sessions) > self._waiting or session.participations_left is not None):
-            self._dismiss(silo, self._pace.seconds())
+            self._dismiss(silo)
 
     def mark_spent(self, silo: str) -> None:
         if silo in self.sessions:
             self._spent.add(silo)
             self._remove_idle(silo)
+            self._unconfirmed.pop(silo, None)
+
+    def note_invited(self, silos: Collection[str], *, training: bool) -> None:
+        self._count_participations(silos)
+        self._unconfirmed |= dict.fromkeys(silos, training)
+
+    def confirm_task(self, silo: str) -> None:
+        if self._unconfirmed.pop(silo, False) and self._rest:
+            self._due_rest.add(silo)
 
     def _count_participations(self, invited: Collection[str]) -> None:
-        """Charges each device one participation, as it will itself. Its report could come after the next selection."""
+        """Reserves one participation of each device. `send_to_rest` undoes that if the task was not accepted."""
         for silo in invited:
             session = self.sessions[silo]
             if session.participations_left is not None:
@@ -184,11 +199,18 @@ class PoolMembership(Membership):
         # A device with a task is never sent away. Then the second choice goes.
         for silo in leaving:
             if silo not in self._cohort and silo not in self._evaluating:
-                self._dismiss(silo, self._pace.seconds())
+                self._dismiss(silo)
                 return
 
-    def _dismiss(self, silo: str, seconds: float) -> None:
-        self._dismissed.append(EndSession(silo, self.sessions.pop(silo).number, "COME_BACK", seconds))
+    def _dismiss(self, silo: str) -> None:
+        """Sends a device away. Whatever the cause, one that has trained stays away for its rest."""
+        seconds = self._pace.seconds()
+        rests = silo in self._due_rest
+        if rests:
+            seconds += self._rest
+            self._due_rest.remove(silo)
+            self._cohort.discard(silo)
+        self._dismissed.append(EndSession(silo, self.sessions.pop(silo).number, "COME_BACK", seconds, rests=rests))
         self._remove_idle(silo)
         self._forget(silo)
 
@@ -221,14 +243,27 @@ class PoolMembership(Membership):
     # ---- which devices are asked
 
     def send_to_rest(self, busy: Collection[str]) -> None:
-        """Sends the devices of the last cohort away. When they come back, they can be selected again."""
+        """Sends away the devices that have trained. The others of the last cohort can be selected again."""
+        for silo in sorted((self._due_rest & self.sessions.keys()).difference(busy)):
+            self._dismiss(silo)
+        for silo in sorted(self._unconfirmed.keys() - busy):
+            if self._has_uncertain_count(silo):  # it declares its own count in its next session
+                self._dismiss(silo)
+            del self._unconfirmed[silo]
         if self._rest:
-            for silo in sorted((self._cohort & self.sessions.keys()) - set(busy)):
-                self._cohort.discard(silo)
-                self._dismiss(silo, self._rest + self._pace.seconds())
+            for silo in sorted((self._cohort & self.sessions.keys()).difference(busy)):
+                self._cohort.remove(silo)
+                if self.is_available(silo):
+                    self._add_idle(silo, self.sessions[silo].examples)
+                    self._make_room()
         if self._spent and len(self.sessions) > self._waiting:
             for silo in sorted(self._spent)[: len(self.sessions) - self._waiting]:
-                self._dismiss(silo, self._pace.seconds())
+                self._dismiss(silo)
+
+    def _has_uncertain_count(self, silo: str) -> bool:
+        """Whether a participation is reserved for a task that the device may not have counted."""
+        session = self.sessions.get(silo)
+        return silo in self._unconfirmed and session is not None and session.participations_left is not None
 
     def select_cohort(
         self, count: int, busy: Collection[str] = (), *, by_examples: bool, seed: int, round: int, attempt: int
@@ -237,21 +272,21 @@ class PoolMembership(Membership):
         invited = select(idle, count, by_examples=by_examples, seed=seed, round=round, attempt=attempt)
         self._cohort = {*invited, *busy}
         self._evaluating = set()
+        self._due_rest.intersection_update(busy)
         self._absent_since = {silo: since for silo, since in self._absent_since.items() if silo in self._cohort}
         if self._rest:
             for silo in invited:
                 self._remove_idle(silo)
-        self._count_participations(invited)
         self._seen = len(self._idle)
         self._pace.round_opened()
         return invited
 
     def evaluators(self, busy: Collection[str] = ()) -> Collection[str]:
         """Returns as many devices as a round wants updates. They may be those that have just trained."""
-        barred = self._spent.union(busy)
+        barred = self._spent.union(busy, filter(self._has_uncertain_count, self._unconfirmed))
         candidates = [silo for silo, session in self.sessions.items() if session.eligible and silo not in barred]
         self._evaluating = set(self._generator.sample(candidates, min(len(candidates), self._updates)))
-        self._count_participations(sorted(self._evaluating))  # the order decides who is drawn later
+        self.note_invited(sorted(self._evaluating), training=False)  # the order decides who is drawn later
         return self._evaluating
 
     def expected_evaluators(self) -> int:

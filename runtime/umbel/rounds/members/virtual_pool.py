@@ -64,6 +64,16 @@ class VirtualPool(PoolMembership):
         never_invited = self._size - len(self._remaining)
         return never_invited < needed and never_invited + sum(left > 0 for left in self._remaining.values()) < needed
 
+    def note_invited(self, silos: Collection[str], *, training: bool) -> None:
+        """A virtual device is connected only while it is eligible, so it accepts every task."""
+        super().note_invited(silos, training=training)
+        for silo in silos:
+            self.confirm_task(silo)
+
+    def evaluators(self, busy: Collection[str] = ()) -> Collection[str]:
+        ineligible = [silo for silo in self.sessions if not self._presence.is_available(self._numbers[silo])]
+        return super().evaluators([*busy, *ineligible])
+
     def _count_participations(self, invited: Collection[str]) -> None:
         if self._bound:
             super()._count_participations(invited)
@@ -89,6 +99,7 @@ class VirtualPool(PoolMembership):
             "idle": self._idle.to_json(),
             "seen": self._seen,
             "cohort": sorted(self._cohort),
+            "dueRest": sorted(self._due_rest),
             "evaluating": sorted(self._evaluating),
             "remaining": list(self._remaining.items()),
             "pace": self._pace.to_json(),
@@ -108,6 +119,7 @@ class VirtualPool(PoolMembership):
         self._spent = {silo for silo, session in self.sessions.items() if session.participations_left == 0}
         self._examples = sum(self._idle.examples.values())
         self._cohort = set(data["cohort"])
+        self._due_rest = set(data.get("dueRest", self._cohort if self._rest else ()))
         self._evaluating = set(data["evaluating"])
         for generator, saved in zip((self._generator, self._arrivals), data["generators"], strict=True):
             version, internal_state, next_gaussian = saved

@@ -75,6 +75,8 @@ class FederationService:
 
     def certificate_seen(self, silo: str, expires: float) -> None:
         self._sessions.certificate_seen(silo, expires)
+        if self._sessions.fleet and self._driver.engine.is_member(silo):
+            self._sessions.fleet.note_certificate(expires)
 
     def turned_away(self) -> None:
         self._traffic.joins["unidentified"] += 1
@@ -84,6 +86,8 @@ class FederationService:
 
     async def get_model(self, silo: str, request: pb.GetModelRequest) -> Broadcast:
         self._members.check(silo, request.job_uid, "GetModel")
+        if self._sessions.fleet:
+            self._driver.feed(ev.ModelRequested(silo))
         model = await self._driver.model.fetch(request.model_version, request.codec)
         if model is None:
             self._traffic.requests["GetModel", "NOT_FOUND"] += 1

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from umbel.aggregation.single_updates import SingleUpdateStrategy
 from umbel.algorithms.algorithm import Algorithm
-from umbel.common.failure import DATA, MEMORY, POLICY, Failure
+from umbel.common.failure import CODE, DATA, MEMORY, POLICY, Failure
 from umbel.common.protocol_features import (
     ALGORITHMS,
     BUFFER_VALUES,
@@ -111,7 +111,10 @@ class TrainingSession(MemberSession):
     def _delay(self) -> float | None:
         if self._join_limit is None or self._join_limit.admit() or self._is_awaited():
             return None
-        return self._join_limit.send_away()
+        seconds = self._join_limit.send_away()
+        if self._sessions.fleet:
+            self._sessions.fleet.note_sent_away(seconds, rests=False)
+        return seconds
 
     def _is_awaited(self) -> bool:
         """Whether the open round waits for this member's update. It has only lost its connection then."""
@@ -155,7 +158,9 @@ class TrainingSession(MemberSession):
             message.welcome.features.append(LEAVING)
         if PAUSING in self._features and self._sessions.waker.has_announced and self._driver.engine.allows_pauses:
             message.welcome.features.append(PAUSING)
-        if COMPARES_CODE in self._features:
+        if COMPARES_CODE in self._features and self._job.spec.pool:
+            message.welcome.code.update(self._sessions.main_digests)
+        elif COMPARES_CODE in self._features:
             message.welcome.code.update(served_digests(self._job.spec.app.reference, self._sessions.code_paths))
         if self._driver.preflights.due():
             message.welcome.preflight.CopyFrom(self._driver.preflight(self._silo))
@@ -174,6 +179,8 @@ class TrainingSession(MemberSession):
 
     def _gave_up(self, failure: Failure) -> None:
         super()._gave_up(failure)
+        if self._sessions.fleet and not self._driver.finished.is_set():
+            self._sessions.fleet.faults.note_connection(failed=failure.reason)
         self._driver.preflights.gave_up(self._silo, failure.reason)
         self._sessions.handover.gave_up(self._silo)
         self._driver.feed(ev.ClientFailed(self._silo))
@@ -194,6 +201,8 @@ class TrainingSession(MemberSession):
             self._sessions.silos.passed_preflight(self._silo)
         if declare.code_differs:
             self._sessions.silos.runs_other_code(self._silo)
+        if self._sessions.fleet and not self._driver.finished.is_set():
+            self._sessions.fleet.faults.note_connection(code_differs=declare.code_differs)
         self._traffic.joins["accepted"] += 1
         self._driver.coordinator.declare_weight(channel.silo, declare.weight)
         self._driver.join(channel, declare, self._features)
@@ -227,8 +236,12 @@ class TrainingSession(MemberSession):
         reason = pb.DeclineReason.Name(decline.reason) if decline.reason in pb.DeclineReason.values() else "UNSPECIFIED"
         evaluation = decline.phase == pb.EVALUATE
         failure = Failure(POLICY) if reason == BUDGET_SPENT else failures.from_message(decline.failure)
+        kind = EVALUATION if evaluation else TRAINING
+        has_failed = failure is not None or decline.reason in (pb.DECLINE_ERROR, pb.DECLINE_OUT_OF_RANGE)
+        if self._sessions.fleet and has_failed:
+            self._sessions.fleet.faults.note_failure(kind, failure.reason if failure else CODE)
         if failure:
-            self._sessions.silos.failed(self._silo, EVALUATION if evaluation else TRAINING, failure)
+            self._sessions.silos.failed(self._silo, kind, failure)
             reason = failure.reason if failure.reason in (MEMORY, DATA) else reason
         if decline.after_loop and not evaluation:
             reason = FAILED_AFTER_LOOP

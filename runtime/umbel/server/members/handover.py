@@ -40,6 +40,7 @@ class Handover:
         self._clock = clock
         self._ended = math.inf
         self._has_model = False
+        self._is_closed = False
         self._sessions: Counter[str] = Counter()  # of each connected member
         self._left: dict[str, float] = {}  # when each absent member lost its last session
         self._downloading: set[str] = set()
@@ -78,6 +79,8 @@ class Handover:
         if self._sessions[member]:
             return
         del self._sessions[member]
+        if self._is_closed:
+            return
         is_device = "/" in member  # nothing is kept about one that leaves a running job
         if told and not self._has_model:
             self._served.add(member)
@@ -87,6 +90,13 @@ class Handover:
     def ended(self, *, has_model: bool) -> None:
         self._ended = min(self._ended, self._clock())
         self._has_model = has_model
+
+    def close(self) -> None:
+        """Forgets the members and records no new ones, because a pool's server may serve its model for days."""
+        self._is_closed = True
+        self._has_model = False
+        for members in (self._left, self._downloading, self._served, self._gave_up):
+            members.clear()
 
     def asked(self, member: str) -> None:
         """Notes a request for the model."""

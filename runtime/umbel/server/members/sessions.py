@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
+from umbel.server.members.fleet import Fleet
 from umbel.server.members.handover import Handover
 from umbel.server.members.waker import Waker
 from umbel.server.telemetry.silo_table import SiloTable
@@ -56,11 +57,14 @@ class Sessions:
     Attributes:
         handover: Tracks which members still need the final model.
         silos: Collects what may be published about each silo.
+        fleet: Collects the counts of a pool's devices. None in a job without a pool.
     """
 
-    def __init__(self, silos: SiloTable | None = None) -> None:
+    def __init__(self, silos: SiloTable | None = None, fleet: Fleet | None = None) -> None:
+        self.fleet = fleet
         self.silos = silos or SiloTable()
         self.code_paths: tuple[str, ...] = ()  # the folders from which the server imports the job's code
+        self.main_digests: Mapping[str, str] = {}  # those of the main files only, for a pool's many Welcomes
         self._numbers = itertools.count(1)
         self._open: dict[int, Channel] = {}
         self._expiries: dict[str, float] = {}  # Unix time at which the last certificate of each silo or pool expires

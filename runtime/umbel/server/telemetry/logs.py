@@ -37,6 +37,7 @@ EVENTS: dict[str, Mapping[str, type]] = {
     "edited": {"what": str},
     "traceback": {"frame": str},  # of a strategy that has raised, one line for each frame
     "finished": {"outcome": str, "reason": str, "message": str},
+    "handover": {"seconds": int},  # for which the final model is still served to a pool
     "stopping": {"signal": str},
     "library": {"level": str, "where": str, "line": int, "error": str},
 }

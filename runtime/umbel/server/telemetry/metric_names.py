@@ -102,6 +102,13 @@ METRICS: dict[str, DeclaredMetric] = {
     "fl_model_update_norm": _gauge("2-norm of the last released mean update.", buffered=True, when_known=True),
     "fl_server_update_buffer_bytes": _gauge("Bytes of updates that the server was holding.", buffered=True),
     "fl_silos": _gauge("Members by state.", state=("connected", "absent")),
+    "fl_devices": _gauge("Devices of a pool by state.", when_known=True, state=("connected", "resting")),
+    "fl_devices_next_return_timestamp_seconds": _gauge(
+        "Unix time when the first resting device returns.", when_known=True
+    ),
+    "fl_pool_certificate_expiry_timestamp_seconds": _gauge(
+        "Unix time when the oldest certificate that the pool's devices use expires.", when_known=True
+    ),
     "fl_silos_queued": _gauge("Absent members whose clients are waiting for an allocation at their sites."),
     "fl_silos_paused": _gauge("Absent members whose clients have paused."),
     "fl_round_waiting_for_queued_silos": _gauge("1 while the job cannot continue without a queued silo."),

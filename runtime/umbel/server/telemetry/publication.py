@@ -22,6 +22,7 @@ from umbel.job import FederatedJob
 from umbel.rounds.reasons import RELEASING, UNMASKING, WAITING_FOR_QUEUED_SILOS
 from umbel.rounds.view import View
 from umbel.server.code_check import warn_of_other_code
+from umbel.server.members.fleet import Fleet
 from umbel.server.released_rounds import ReleasedRounds, without_silos
 from umbel.server.storage.checkpoint_store import FULL, CheckpointInfo
 from umbel.server.storage.history import History
@@ -83,7 +84,9 @@ class Publication:
         traces: Traces | None = None,
         silos: SiloTable | None = None,
         initial_file: History | None = None,
+        fleet: Fleet | None = None,
     ) -> None:
+        self._fleet = fleet
         self.silos = silos or SiloTable()
         self.ended_was_read = asyncio.Event()
         self._evaluates = bool(job.spec.evaluation.every_rounds)
@@ -177,6 +180,8 @@ class Publication:
         self._shown = self._shown.after(record)
         self._stored = self._shown
         self.silos.release()
+        if self._fleet:
+            self._fleet.faults.release_round()
         file = self._initial_file if record.is_initial else self._history
         assert file is not None
         try:
@@ -234,6 +239,7 @@ class Publication:
             "members": view.members,
             "connected": view.connected,
             "invited": view.invited,
+            **({"devices": self._fleet.status(view)} if self._fleet else {}),
             **({"queued": view.queued} if view.queued else {}),
             **({"paused": view.paused} if view.paused else {}),
             **({"silos": [row.as_json() for row in rows]} if rows else {}),
@@ -256,6 +262,8 @@ class Publication:
     def _public_view(self, view: View) -> View:
         """Show the job as Releasing until its model is copied, so that a reader of Complete also learns about the
         copy."""
+        if self._fleet:
+            view = self._fleet.complete_view(view)
         return (
             replace(view, phase=job_states.RELEASING, reason=RELEASING, message="") if self._is_copying(view) else view
         )
@@ -281,7 +289,13 @@ class Publication:
         self._metrics.set("fl_privacy_epsilon_budget", self._privacy.get("budget"))
         self._metrics.set("fl_job_rounds_target", view.round if view.phase == job_states.COMPLETE else view.total)
         self._metrics.set("fl_silos", view.connected, state="connected")
-        self._metrics.set("fl_silos", max(0, view.members - view.connected), state="absent")
+        # A pool has no list of members, so no device is known to be absent.
+        self._metrics.set("fl_silos", 0 if self._fleet else max(0, view.members - view.connected), state="absent")
+        if self._fleet:
+            self._metrics.set("fl_devices", view.connected, state="connected")
+            self._metrics.set("fl_devices", self._fleet.count_resting(), state="resting")
+            self._metrics.set("fl_devices_next_return_timestamp_seconds", self._fleet.next_return())
+            self._metrics.set("fl_pool_certificate_expiry_timestamp_seconds", self._fleet.certificate_expiry())
         waits_for_queue = view.reason == WAITING_FOR_QUEUED_SILOS
         self._metrics.set("fl_silos_queued", view.queued)
         self._metrics.set("fl_silos_paused", view.paused)

@@ -1,0 +1,169 @@
+"""What the server of a pool knows about its devices as a whole: how many rest, when the last one is due back, and when
+their certificate expires. No device is named. All times are Unix times, so that they outlive the process.
+"""
+
+from __future__ import annotations
+
+import heapq
+import json
+import math
+import time
+from collections import Counter
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from umbel.common import job_states
+from umbel.job import FederatedJob
+from umbel.rounds import reasons
+from umbel.rounds.view import View
+from umbel.rounds.warnings import POOL_TOO_SMALL
+from umbel.server.telemetry.device_faults import DeviceFaults
+
+FILE = "fleet.json"
+DAY = 86_400.0
+HANDOVER_MARGIN = DAY  # after the last return time, since a device may not be eligible at that time
+CERTIFICATE_MEMORY = 7 * DAY  # beyond the rest; a certificate that was not seen for so long counts as replaced
+STATUS_SECONDS = 10.0  # how long the status keeps its counts, because each change costs the operator a write
+TOO_FEW = (reasons.WAITING_FOR_MEMBERS, reasons.QUORUM_NOT_CONNECTED, reasons.QUORUM_NOT_ELIGIBLE)
+
+
+class Fleet:
+    """The devices of a job with a pool.
+
+    Args:
+        saved: What `to_json` returned in an earlier process, or {}.
+        is_supervised: Whether an operator or an observer reads the server's status.
+
+    Attributes:
+        handover_until: Until when the final model is served. None while the job runs, and if it has no handover.
+        exported: Whether the final model was copied to ``spec.model.output.uri``.
+    """
+
+    def __init__(
+        self,
+        job: FederatedJob,
+        saved: Mapping[str, Any],
+        *,
+        is_supervised: bool,
+        clock: Callable[[], float] = time.time,
+    ) -> None:
+        assert job.spec.pool is not None
+        self._pool = job.spec.pool
+        self._quorum = job.spec.rounds.quorum or 1
+        self._is_supervised = is_supervised
+        self._clock = clock
+        self.faults = DeviceFaults(saved.get("faults", {}), counts_failures=not job.spec.privacy.differential_privacy)
+        self.handover_until: float | None = None
+        self.exported: bool = saved.get("exported", False)
+        self._ended: float | None = saved.get("ended")
+        self._last_return: float = saved.get("lastReturn", 0.0)
+        self._returns: Counter[int] = Counter(dict(saved.get("returns", ())))  # resting devices, by their return time
+        self._return_times = sorted(self._returns)  # a heap
+        self._resting = self._returns.total()
+        self._certificates: dict[float, float] = dict(saved.get("certificates", ()))  # when each expiry was last seen
+        self._status: dict[str, Any] = {}
+        self._status_key: tuple[object, ...] = ()
+
+    def to_json(self) -> dict[str, Any]:
+        self.count_resting()
+        return {
+            "lastReturn": self._last_return,
+            "returns": sorted(self._returns.items()),
+            "certificates": sorted(self._certificates.items()),
+            "faults": self.faults.to_json(),
+            "ended": self._ended,
+            "exported": self.exported,
+        }
+
+    # ---- events
+
+    def note_resumed(self) -> None:
+        """Notes that this process resumes a running job. Its predecessor may have given rests that it never saved."""
+        self._ended = None
+        self.exported = False
+        self._last_return = max(self._last_return, self._clock() + self._pool.rest_seconds)
+
+    def note_sent_away(self, seconds: float, *, rests: bool) -> None:
+        if self._ended is not None:  # or a busy handover would never end
+            return
+        returns_at = math.ceil(self._clock() + seconds)
+        self._last_return = max(self._last_return, returns_at)
+        if rests:
+            if returns_at not in self._returns:
+                heapq.heappush(self._return_times, returns_at)
+            self._returns[returns_at] += 1
+            self._resting += 1
+
+    def note_certificate(self, expires: float) -> None:
+        self._certificates[expires] = self._clock()
+
+    def note_end(self, outcome: str) -> None:
+        """Plans the handover. After a restart it counts from the first end."""
+        if self._ended is None:
+            self._ended = math.ceil(self._clock())
+        if outcome != job_states.COMPLETE:
+            return
+        if self._pool.handover_seconds is not None:
+            self.handover_until = self._ended + self._pool.handover_seconds
+        elif self._is_supervised:
+            self.handover_until = max(self._ended, self._last_return) + HANDOVER_MARGIN
+
+    # ---- reading
+
+    def handover_seconds_left(self) -> float:
+        return max(0.0, (self.handover_until or 0.0) - self._clock())
+
+    def count_resting(self) -> int:
+        now = self._clock()
+        while self._return_times and self._return_times[0] <= now:
+            self._resting -= self._returns.pop(heapq.heappop(self._return_times))
+        return self._resting
+
+    def next_return(self) -> int | None:
+        """Returns when the first resting device is due back, or None if none rests."""
+        return self._return_times[0] if self.count_resting() else None
+
+    def certificate_expiry(self) -> float | None:
+        """Returns when the oldest certificate in use expires. A renewed one reaches a fleet's devices one by one."""
+        since = max(self._certificates.values(), default=0.0) - self._pool.rest_seconds - CERTIFICATE_MEMORY
+        return min((expires for expires, seen in self._certificates.items() if seen >= since), default=None)
+
+    def complete_view(self, view: View) -> View:
+        """Adds the warnings about devices, and explains a wait that will end when resting devices return."""
+        view = replace(view, warnings={**self.faults.warnings(), **view.warnings})
+        returns_at = self.next_return()
+        is_short = view.reason in TOO_FEW and (view.connected < self._quorum or view.reason == TOO_FEW[-1])
+        if returns_at is None or not is_short or POOL_TOO_SMALL in view.warnings:
+            return view
+        message = f"{view.message}; resting devices: {self._resting}, of which the first returns at {_date(returns_at)}"
+        will_suffice = view.connected + self._resting >= self._quorum
+        return replace(view, reason=reasons.DEVICES_RESTING if will_suffice else view.reason, message=message)
+
+    def status(self, view: View) -> dict[str, Any]:
+        """Returns the field ``devices`` of ``/status``."""
+        key = (view.phase, view.reason, view.round, self.handover_until, self._clock() // STATUS_SECONDS)
+        if key != self._status_key:
+            times = {
+                "nextReturn": self.next_return(),
+                "handoverUntil": self.handover_until,
+                "certificateExpiry": self.certificate_expiry(),
+            }
+            self._status_key = key
+            self._status = {"connected": view.connected, "resting": self.count_resting()}
+            self._status |= {name: _date(at) for name, at in times.items() if at is not None}
+        return self._status
+
+
+def read_saved(folder: Path) -> dict[str, Any]:
+    """Returns the content of `FILE`. Without a readable file, the counts and the handover start anew."""
+    try:
+        saved = json.loads((folder / FILE).read_bytes())
+    except (OSError, ValueError):
+        return {}
+    return saved if isinstance(saved, dict) else {}
+
+
+def _date(at: float) -> str:
+    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(at))
