@@ -2,6 +2,7 @@
 
     python benchmarks/devices.py [--devices N] [--cohort N] [--kilobytes N] [--restart]
     python benchmarks/devices.py --devices 100000 --waiting 2000
+    python benchmarks/devices.py --idle-bytes [--transport grpc]
 
 The server is the shipped process. The devices are connections of hack/tools/devices, each with mutual TLS, a name of
 its own and the requests of docs/reference/http.md. They send random updates. The output has the seconds until all
@@ -13,6 +14,9 @@ follow it, because devices that need no time to train would keep the server busy
 
 With ``--waiting`` only that many devices stay connected, and the server paces the others. New devices arrive at 100 per
 second, and rounds run meanwhile. The output has one line per minute, until every device has joined at least once.
+
+With ``--idle-bytes`` the devices are real `umbel client` processes, one for each reason not to train. The output has
+the bytes that each transfers in an hour; helpers/idle_devices.py describes the method.
 """
 
 from __future__ import annotations
@@ -33,6 +37,7 @@ from urllib.parse import urlsplit
 import aiohttp
 import numpy as np
 import xxhash
+from helpers import idle_devices
 from helpers.processes import HELPERS, NAME, ROOT, start
 
 from umbel.wire import frames, pki, tls
@@ -42,14 +47,15 @@ apiVersion: umbel.dev/v1alpha1
 kind: FederatedJob
 metadata: {{name: bench}}
 spec:
-  app: {{client: "echo:app", config: {{kilobytes: {kilobytes}, tensors: 1}}}}
+  app: {{client: "echo:app", config: {{kilobytes: {kilobytes}, tensors: {tensors}}}}}
   rounds: {{total: 1000, updates: {cohort}, timeoutSeconds: 120, overSelection: 1}}
   evaluation: {{everyRounds: 0}}
   privacy: {{minCohort: 3, allowSmallCohort: true}}
   pool: {{name: phones, waiting: {waiting}}}
-  server: {{transports: [http]}}
+  server: {{transports: [{transport}]}}
   suspend: true
 """
+SCHEMES = {"http": "https", "grpc": "grpcs"}
 ROUNDS = 5  # measured rounds; the job has more, so that it does not end
 IDLE_SECONDS = 30
 DIAL_SECONDS = 20  # the devices' first connections are spread over this time
@@ -63,12 +69,12 @@ class Pool:
 
     def __init__(self, home: Path, options: argparse.Namespace) -> None:
         self._home = home
-        authority = pki.Authority.create(home / "ca")
+        self.authority = authority = pki.Authority.create(home / "ca")
         authority.issue(home / "tls", pki.server_id("umbel.local", "default", "bench"), [NAME], 24)
         self.fleet = authority.issue(home / "fleet", pki.pool_id("umbel.local", "phones"))
         self._operator = authority.issue(home / "operator", pki.operator_id("umbel.local"))
         (home / "job.yaml").write_text(JOB.format(**vars(options)))
-        self._listen = "https://127.0.0.1:0"
+        self._listen = f"{SCHEMES[options.transport]}://127.0.0.1:0"
         self.start()
 
     def start(self) -> None:
@@ -215,6 +221,15 @@ async def measure(options: argparse.Namespace, home: Path) -> None:
         pool.process.wait()
 
 
+async def measure_idle_bytes(options: argparse.Namespace, home: Path) -> None:
+    pool = Pool(home, options)
+    try:
+        await idle_devices.measure(home, pool.url, pool.authority)
+    finally:
+        pool.process.kill()
+        pool.process.wait()
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--devices", type=int, default=10_000)
@@ -222,8 +237,16 @@ def main() -> None:
     parser.add_argument("--kilobytes", type=int, default=100)
     parser.add_argument("--restart", action="store_true", help="kill the server during a round, and start it again")
     parser.add_argument("--waiting", type=int, help="devices that may stay connected; default: all")
+    parser.add_argument("--idle-bytes", action="store_true", help="measure the traffic of devices that do not train")
+    parser.add_argument("--transport", choices=SCHEMES, default="http", help="with --idle-bytes; default: http")
     options = parser.parse_args()
+    if options.transport != "http" and not options.idle_bytes:
+        parser.error("--transport needs --idle-bytes, since the load generator only speaks HTTP")
     options.waiting = options.waiting or options.devices
+    options.tensors = 200 if options.idle_bytes else 1  # Welcome lists every tensor
+    if options.idle_bytes:
+        with tempfile.TemporaryDirectory() as home:
+            return asyncio.run(measure_idle_bytes(options, Path(home)))
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     built = subprocess.run([ROOT / "hack/tools/build", "devices"], check=True, stdout=subprocess.PIPE, text=True)

@@ -33,6 +33,8 @@ CENSUS: Final = "metric-census"
 FREE_REPEATS: Final = "free-repeats"
 # Since 0.7.0. It can keep its working directory with its state; see `umbel.common.kept_files`.
 KEEPS_FILES: Final = "keeps-files"
+# Since 0.10.0. It only asks which job this is, so Welcome needs nothing but the job's uid.
+JOB_UID_ONLY: Final = "job-uid-only"
 
 # ---- In Welcome: what the server does
 

@@ -162,6 +162,7 @@ def welcome(
             features=[*privacy_features(job), *([ENCRYPTED_SPOOL] if job.spec.server.spool else [])],
             noise_json=noise.text if noise else "",
             max_abs=job.spec.limits.max_abs,
+            rest_seconds=job.spec.pool.rest_seconds if job.spec.pool else 0,
             update_codec=codecs.agreed(codecs.named(job.spec.compression.updates), features, up),
             metrics=[*metrics, *(pb.Metric(name=name) for name in sorted(scalars))],
         )

@@ -19,6 +19,7 @@ from umbel.client.connection.device_member import DeviceMember, JobReplaced
 from umbel.client.connection.device_retries import DeviceBackoff
 from umbel.client.eligibility.gate import Gate
 from umbel.client.eligibility.guard import EligibilityGuard
+from umbel.client.eligibility.rest import Rest
 from umbel.client.work.user_code import UserCode
 from umbel.common.backoff import Backoff
 from umbel.wire import pki
@@ -111,6 +112,26 @@ async def test_stays_connected_until_its_upload_is_answered(server, tmp_path):
         assert not session.broken
         server.answering.set()
         await until(lambda: session.broken)
+
+
+@pytest.mark.parametrize(("phase", "rests"), [(pb.TRAIN, True), (pb.EVALUATE, False)])
+async def test_leaving_before_the_round_closes_does_not_skip_the_rest(server, tmp_path, phase, rests):
+    rules, rest = Rules(), Rest(tmp_path, "hub")
+    async with run_device(server, tmp_path, rules=rules, rest=rest):
+        session = await server.sessions.get()
+        welcome = server.welcome()
+        welcome.welcome.rest_seconds = DAY
+        session.say(welcome)
+        session.say(server.task(1, phase=phase))
+        await (server.updates if rests else server.evaluations).get()
+        rules.reason = WHY
+        await until(lambda: session.broken)
+        if rests:
+            await until(lambda: DAY / 2 < rest.seconds_left() <= DAY)
+        else:
+            rules.reason = None
+            await server.joined()
+            assert rest.seconds_left() == 0
 
 
 class Counting(Adding):

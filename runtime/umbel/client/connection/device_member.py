@@ -9,11 +9,12 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
+from typing import NoReturn
 
 from umbel.client.channel.process import CodeFault
 from umbel.client.connection.code_check import CodeCheck
 from umbel.client.connection.device_retries import DeviceBackoff, explain_certificate
-from umbel.client.connection.member import RefusedError, StayAway, Timing
+from umbel.client.connection.member import ComeBack, RefusedError, StayAway, Timing
 from umbel.client.connection.training_member import TrainingMember
 from umbel.client.eligibility.gate import Gate
 from umbel.client.eligibility.guard import EligibilityGuard
@@ -70,6 +71,7 @@ class DeviceMember(TrainingMember):
         self._gate = gate
         self._job_uid = job_uid
         self._backoff = backoff or DeviceBackoff()
+        self._rest_seconds = 0.0
         self._is_storing = False
         self._explained_certificate = False
 
@@ -120,6 +122,7 @@ class DeviceMember(TrainingMember):
         if self._job_uid not in (None, welcome.job_uid):
             raise JobReplaced
         self._job_uid = welcome.job_uid
+        self._rest_seconds = welcome.rest_seconds
         self._explained_certificate = False
         await super()._welcome(link, welcome)
 
@@ -128,18 +131,23 @@ class DeviceMember(TrainingMember):
         if self._code_check and self._code_check.has_compared and COMPARES_CODE in self._optional_features:
             self._optional_features.remove(COMPARES_CODE)
         if await self._has_to_leave():  # loading the data may have taken long
-            raise StayAway
+            self._leave_session()
 
     async def _read_messages(self, link: Link) -> str | None:
         reading = asyncio.ensure_future(super()._read_messages(link))
         try:
             while not (await asyncio.wait({reading}, timeout=self._gate.every))[0]:
                 if self._link.is_up and await self._has_to_leave() and not reading.done():
-                    raise StayAway
+                    self._leave_session()
             return reading.result()
         finally:
             reading.cancel()
             await asyncio.gather(reading, return_exceptions=True)
+
+    def _leave_session(self) -> NoReturn:
+        """The server announces a rest only when the round has closed. A device that leaves earlier takes it itself."""
+        rest = self._tasks.trained_at + self._rest_seconds - asyncio.get_running_loop().time()
+        raise ComeBack(rest) if rest > 0 else StayAway
 
     async def _has_to_leave(self) -> bool:
         if not self._code.examples and not self._link.is_up:  # the server refuses a Declare without examples

@@ -24,6 +24,7 @@ from umbel.client.eligibility.rest import Rest
 from umbel.client.protocol.messages import hello
 from umbel.client.storage.job_ledger import JobLedger
 from umbel.common.backoff import Backoff
+from umbel.common.protocol_features import JOB_UID_ONLY
 from umbel.sizing.silo import SiloTooSmall
 from umbel.wire.transport import Connection, TransportError
 
@@ -149,7 +150,7 @@ class SuccessiveJobs:
     async def _read_uid(self, connection: Connection) -> str:
         session = await connection.session()
         try:
-            await session.send(hello(ALL_FEATURES))
+            await session.send(hello([JOB_UID_ONLY, *ALL_FEATURES]))  # an older server needs the others
             async for message in session:
                 if message.HasField("refused"):
                     raise_refusal(message.refused)

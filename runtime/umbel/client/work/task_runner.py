@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import math
 from collections.abc import Callable
 from dataclasses import replace
 
@@ -61,6 +62,7 @@ class TaskRunner:
         self._answering: asyncio.Task[None] | None = None  # runs `_answer` for it
         self._timers: list[asyncio.TimerHandle] = []
         self.named_timeout = 0.0  # the round's, as the server has last named it; 0 if it does not
+        self.trained_at = -math.inf  # the loop's time at which the last training ended
         self._round_seconds = 0.0
         self._leaving = False
         self._repeating: asyncio.Task[None] | None = None  # sends a stored evaluation again
@@ -346,6 +348,8 @@ class TaskRunner:
     async def _call_code(self, running: RunningTask) -> Reply:
         performing = self._code.perform(running)
         result = await (performing if self._guard is None else self._guard.watch(running, performing))
+        if running.task.phase == pb.TRAIN:
+            self.trained_at = asyncio.get_running_loop().time()
         running.work.was_stopped = running.work.stopping
         return result
 

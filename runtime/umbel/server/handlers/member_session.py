@@ -14,7 +14,7 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from typing import Protocol
 
 from umbel.common.failure import Failure
-from umbel.common.protocol_features import BY_SILO
+from umbel.common.protocol_features import BY_SILO, JOB_UID_ONLY
 from umbel.job import FederatedJob
 from umbel.server import messages
 from umbel.server.handlers.member_check import Members
@@ -38,6 +38,7 @@ class MemberSession(ABC):
     """The server's end of one silo's session. Reasons are names of the protocol's RefusalReason."""
 
     __slots__ = ("_job", "_members", "_sessions", "_silo", "_traffic")  # a pool has many thousands of sessions
+    _uid: str  # the job's, which a subclass sets
 
     def __init__(self, silo: str, job: FederatedJob, members: MemberList, sessions: Sessions, traffic: Traffic) -> None:
         self._silo = silo
@@ -86,6 +87,9 @@ class MemberSession(ABC):
         version = await self._greet(inbound)
         if version is None:  # nothing has come, and the client may reconnect; or it has given up
             return
+        if isinstance(version, pb.Welcome):
+            yield pb.ServerMessage(welcome=version)
+            return
         if isinstance(version, str):
             yield self._refuse(version)
             return
@@ -108,9 +112,9 @@ class MemberSession(ABC):
         self._traffic.joins["refused"] += 1
         return pb.ServerMessage(refused=messages.refused(reason, seconds))
 
-    async def _greet(self, inbound: AsyncIterator[pb.ClientMessage]) -> int | str | None:
+    async def _greet(self, inbound: AsyncIterator[pb.ClientMessage]) -> int | str | pb.Welcome | None:
         """Returns the protocol version that both sides speak, or the reason to refuse the client; None if it said
-        nothing, or only why it gives up."""
+        nothing, or only why it gives up. A client that only asks for the job's uid gets a Welcome with just that."""
         # Read Hello first. A client that is still writing when the stream ends does not get the refusal.
         first = await _next(inbound, HELLO_SECONDS)
         if not self._members.members_known:
@@ -125,6 +129,8 @@ class MemberSession(ABC):
         if failure:
             self._gave_up(failure)
             return None
+        if JOB_UID_ONLY in first.hello.features:
+            return pb.Welcome(job_uid=self._uid)
         reason = self._check_hello(first.hello)
         if reason:
             return reason
