@@ -5,7 +5,7 @@ override CFLAGS += -std=c11 -D_POSIX_C_SOURCE=200809L -D_FILE_OFFSET_BITS=64
 override CFLAGS += -Wall -Wextra -Wpedantic -Wconversion -Werror
 LDLIBS = -lcurl -lcrypto -lm
 OBJECTS = main.o member.o training.o transfers.o session.o reading.o writing.o layout.o protobuf.o http.o xxh3.o \
-          softmax.o data.o device.o
+          softmax.o data.o device.o waiting.o certificate.o state.o files.o
 
 umbel-client: $(OBJECTS)
 	$(CC) $(CFLAGS) $(LDFLAGS) -o $@ $(OBJECTS) $(LDLIBS)

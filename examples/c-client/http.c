@@ -133,9 +133,9 @@ bool http_may_retry(long status) {
 }
 
 int next_pause(int *longest) {
-    uint16_t drawn = 0;
+    uint32_t drawn = 0;
     RAND_bytes((unsigned char *)&drawn, sizeof drawn);
-    const int pause = drawn % *longest;
+    const int pause = (int)(drawn % (uint32_t)*longest);
     *longest = *longest < LONGEST_PAUSE / 2 ? 2 * *longest : LONGEST_PAUSE;
     return pause;
 }

@@ -1,7 +1,10 @@
 #include "member.h"
 
+#include "certificate.h"
+#include "files.h"
 #include "training.h"
 #include "transfers.h"
+#include "waiting.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -9,13 +12,24 @@
 
 enum { IDLE = 1000 };         /* milliseconds */
 enum { STORED_SECONDS = 60 }; /* how long the server waits for Stored */
-enum { GO_ON = -1, DIAL_AGAIN = -2 };
+/* What follows a message, unless it is an exit status. */
+enum {
+    GO_ON = -1,
+    DIAL_AGAIN = -2, /* the session has failed */
+    BACK_OFF = -3,   /* the server has no job for this device */
+    STAY_AWAY = -4,  /* until the device has rested, and is eligible */
+};
+
+static uint32_t participations_left(const struct member *member) {
+    const uint32_t used = state_participations(&member->state, member->job.uid);
+    return used < member->job.max_participations ? member->job.max_participations - used : 0;
+}
 
 static bool declare(struct member *member) {
     uint8_t room[64];
     struct writer message = {.at = room, .room = sizeof room};
-    write_declare(&message, member->data.trained);
-    member->resting = false;
+    write_declare(&message, member->data.trained, participations_left(member));
+    member->ineligible = false;
     return session_say(&member->session, &message);
 }
 
@@ -33,16 +47,33 @@ static void take_up(struct member *member, const struct task *task) {
     const bool same = task->phase == last->phase && task->round == last->round && task->attempt == last->attempt &&
                       task->epoch == last->epoch;
     member->trained = member->trained && same;
+    member->counted = member->counted && same;
     member->hurried = false;
     member->deadline = (double)clock_now() + 1000 * task->seconds_left;
     member->task = *task;
+}
+
+/* Counts the task on disk before any work, or declines it. A task that a new session repeats is counted only once. */
+static bool count_task(struct member *member, const struct task *task) {
+    const bool bounded = member->job.max_participations > 0;
+    if (member->counted) {
+        return true;
+    }
+    if (bounded && participations_left(member) == 0) {
+        decline(member, task, BUDGET_SPENT, "this device has reached the job's maxParticipations");
+    } else if (!state_charge(&member->state, member->job.uid, bounded ? 1 : 0)) {
+        decline(member, task, FAILED, "the participation cannot be counted; check the free space for --state");
+    } else {
+        member->counted = true;
+    }
+    return member->counted;
 }
 
 static void work_on(struct member *member, const struct task *task) {
     const char *why = why_not(&member->device), *answer;
     if (why != NULL) {
         decline(member, task, NOT_ELIGIBLE, why);
-        member->resting = true;
+        member->ineligible = true;
         return;
     }
     if (task->phase != TRAIN && task->phase != EVALUATE) {
@@ -50,6 +81,9 @@ static void work_on(struct member *member, const struct task *task) {
         return;
     }
     take_up(member, task);
+    if (!count_task(member, task)) {
+        return;
+    }
     const enum fetched fetched = fetch(member, task);
     if (fetched == NOT_GIVEN) {
         decline(member, task, FAILED, "the server does not give the model");
@@ -70,11 +104,16 @@ static void work_on(struct member *member, const struct task *task) {
     }
 }
 
-static bool store(struct member *member) {
-    FILE *file = fopen(member->out, "wb");
-    const bool whole = file != NULL && fwrite(member->model, 1, MODEL_BYTES, file) == MODEL_BYTES;
-    const bool closed = file != NULL && fclose(file) == 0; /* a full disk may show only here */
-    return whole && closed;
+/* Records the end of the job. Returns the exit status, or BACK_OFF to wait for the next job. */
+static int close_job(struct member *member, int status) {
+    if (!state_finish(&member->state, member->job.uid)) {
+        fprintf(stderr, "%s: the end of the job cannot be recorded; check the free space\n", member->state.folder);
+        return MISCONFIGURED;
+    }
+    if (member->job_limit == 0) {
+        return status;
+    }
+    return state_is_used_up(&member->state, member->job_limit) ? COMPLETE : BACK_OFF;
 }
 
 static int finish(struct member *member, const struct end *end) {
@@ -82,7 +121,7 @@ static int finish(struct member *member, const struct end *end) {
     struct writer stored = {.at = room, .room = sizeof room};
     fprintf(stderr, "the job has ended: %s (%s)\n", end->outcome, end->reason);
     if (!end->has_model) {
-        return FAILED_JOB;
+        return close_job(member, FAILED_JOB);
     }
     struct task last = {.version = end->version, .seconds_left = STORED_SECONDS};
     memcpy(last.digest, end->digest, sizeof last.digest);
@@ -90,29 +129,93 @@ static int finish(struct member *member, const struct end *end) {
     if (fetch(member, &last) != FETCHED) {
         return DIAL_AGAIN; /* the server says Finished again */
     }
-    if (!store(member)) {
+    if (!replace_file(member->out, (struct slice){member->model, MODEL_BYTES})) {
         fprintf(stderr, "%s: the model cannot be written there\n", member->out);
         return MISCONFIGURED;
     }
     write_stored(&stored);
     session_say(&member->session, &stored);
-    return COMPLETE;
+    return close_job(member, COMPLETE);
+}
+
+/* Leaves a job that is not for this device. The pauses keep growing until there is another job. */
+static int skip_job(struct member *member, const char *why) {
+    if (strcmp(member->skipped, member->job.uid) != 0) {
+        memcpy(member->skipped, member->job.uid, TEXT);
+        fprintf(stderr, "%s: %s; waiting for the next job\n", member->job.name, why);
+    }
+    return BACK_OFF;
+}
+
+static int join(struct member *member, struct slice welcome) {
+    const char *const unsuitable = "its model is not softmax regression on 64 pixels, or its privacy terms are unknown";
+    const struct state *state = &member->state;
+    struct job *job = &member->job;
+    const bool suitable = read_welcome(welcome, job) && (job->max_participations == 0 || state->folder != NULL);
+    const bool same = strcmp(member->joined, job->uid) == 0;
+    if (member->job_limit > 0) {
+        if (state_has_finished(state, job->uid)) {
+            return skip_job(member, "this device has finished the job");
+        }
+        if (!state_has_job(state, job->uid) && state->jobs >= member->job_limit) {
+            return COMPLETE; /* its last job was replaced before it ended */
+        }
+        if (!suitable) {
+            return skip_job(member, unsuitable);
+        }
+    } else if (!suitable) {
+        fprintf(stderr, "%s: %s\n", job->name, unsuitable);
+        return MISCONFIGURED;
+    } else if (!same && member->joined[0] != 0 && state->folder != NULL) { /* a new job would be a new budget */
+        fputs("another job runs at this address now; use --jobs to follow successive jobs\n", stderr);
+        return MISCONFIGURED;
+    }
+    memcpy(member->joined, job->uid, TEXT);
+    member->trained = member->trained && same;
+    member->counted = member->counted && same;
+    member->longest = FIRST_PAUSE;
+    member->logged[0] = 0;
+    return declare(member) ? GO_ON : DIAL_AGAIN;
+}
+
+/* Whether this cause of an outage differs from the last one. Numbers in it, such as times, are ignored. */
+static bool is_new_cause(struct member *member, const char *text) {
+    char cause[TEXT] = {0};
+    size_t length = 0;
+    for (size_t i = 0; text[i] != 0 && length < TEXT - 1; i++) {
+        if (text[i] < '0' || text[i] > '9') {
+            cause[length++] = text[i];
+        }
+    }
+    const bool differs = strcmp(cause, member->logged) != 0;
+    memcpy(member->logged, cause, TEXT);
+    return differs;
+}
+
+static int accept_refusal(struct member *member, const struct end *refusal) {
+    if (is_new_cause(member, refusal->reason)) {
+        fprintf(stderr, "the server refused this client: %s\n", refusal->reason);
+    }
+    if (refusal->permanent) {
+        member->longest = LONGEST_ABSENCE; /* only another job can change the answer */
+        return member->job_limit > 0 ? BACK_OFF : MISCONFIGURED;
+    }
+    if (refusal->seconds > 0) {
+        member->back = (double)clock_now() + 1000 * refusal->seconds;
+        if (!state_begin_rest(&member->state, refusal->seconds)) {
+            fprintf(stderr, "%s: cannot be written; a restart would end this rest\n", member->state.folder);
+        }
+        return STAY_AWAY;
+    }
+    return BACK_OFF;
 }
 
 static int obey(struct member *member, enum kind kind, struct slice body) {
     struct task task;
     struct end end;
-    char uid[TEXT];
     switch (kind) {
     case WELCOME:
-        member->longest = FIRST_PAUSE;
-        memcpy(uid, member->job.uid, sizeof uid);
-        if (!read_welcome(body, &member->job)) {
-            fprintf(stderr, "%s: its model is not softmax regression on 64 pixels\n", member->job.name);
-            return MISCONFIGURED;
-        }
-        member->trained = member->trained && strcmp(uid, member->job.uid) == 0;
-        return declare(member) ? GO_ON : DIAL_AGAIN;
+        return join(member, body);
     case TASK:
         read_task(body, &task);
         work_on(member, &task);
@@ -122,53 +225,55 @@ static int obey(struct member *member, enum kind kind, struct slice body) {
         return finish(member, &end);
     case REFUSED:
         read_refused(body, &end);
-        fprintf(stderr, "the server refused this client: %s\n", end.reason);
-        member->back = (double)clock_now() + 1000 * end.seconds;
-        return end.permanent ? MISCONFIGURED : DIAL_AGAIN;
+        return accept_refusal(member, &end);
     default: /* Cancel and WrapUp of what is over, and what a later version says */
         return GO_ON;
     }
 }
 
+/* Between tasks, a pool's device leaves if it is not eligible. A silo stays, and declares once it is eligible again. */
+static int check_eligibility(struct member *member) {
+    if (member->in_pool) {
+        return member->ineligible || why_not(&member->device) != NULL ? STAY_AWAY : GO_ON;
+    }
+    return member->ineligible && why_not(&member->device) == NULL && !declare(member) ? DIAL_AGAIN : GO_ON;
+}
+
 static int converse(struct member *member) {
     int result = GO_ON;
+    member->ineligible = false;
     while (result == GO_ON) {
         enum kind kind;
         struct slice body;
         const enum heard heard = session_hear(&member->session, IDLE, &kind, &body);
         if (heard == HEARD) {
             result = obey(member, kind, body);
-        } else if (heard == ENDED || (member->resting && why_not(&member->device) == NULL && !declare(member))) {
-            result = DIAL_AGAIN;
+        } else {
+            result = heard == ENDED ? DIAL_AGAIN : check_eligibility(member);
         }
     }
     session_end(&member->session);
     return result;
 }
 
-/* Wait as long as the server has said, without a connection: it has thousands of other devices. */
-static void stay_away(struct member *member) {
-    fprintf(stderr, "back in %.0f s\n", (member->back - (double)clock_now()) / 1000);
-    http_hang_up(&member->http);
-    for (double left; (left = member->back - (double)clock_now()) > 0;) {
-        http_turn(&member->http, left < LONGEST_PAUSE ? (int)left + 1 : LONGEST_PAUSE);
-    }
-}
-
 int take_part(struct member *member) {
+    const bool counts = member->state.folder != NULL;
+    int result = member->job_limit > 0 && state_is_used_up(&member->state, member->job_limit) ? COMPLETE : GO_ON;
+    member->in_pool = is_pool_certificate(member->certificate);
     member->longest = FIRST_PAUSE;
-    for (;;) {
-        if (session_begin(&member->session, &member->http)) {
-            const int result = converse(member);
-            if (result >= 0) {
-                return result;
-            }
-        }
-        if (member->back > (double)clock_now()) {
-            stay_away(member);
-        } else {
+    member->back = (double)clock_now() + 1000 * state_rest_left(&member->state);
+    while (result < 0) {
+        wait_until_ready(member);
+        result = session_begin(&member->session, &member->http, counts) ? converse(member) : DIAL_AGAIN;
+        if (result == DIAL_AGAIN && is_new_cause(member, member->http.problem)) {
             fprintf(stderr, "no session (%s); reconnecting\n", member->http.problem);
-            http_turn(&member->http, next_pause(&member->longest));
+        }
+        if (result == DIAL_AGAIN || result == BACK_OFF) {
+            back_off(member);
         }
     }
+    if (result == COMPLETE && member->job_limit > 0) {
+        fprintf(stderr, "this device has taken part in %zu jobs, and --jobs allows no more\n", member->state.jobs);
+    }
+    return result;
 }

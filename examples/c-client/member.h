@@ -1,10 +1,11 @@
-/* This device's part in one job, from Hello to Stored. */
+/* This device's part in a job, from Hello to Stored, and its loop over successive jobs. */
 #ifndef MEMBER_H
 #define MEMBER_H
 
 #include "data.h"
 #include "device.h"
 #include "session.h"
+#include "state.h"
 #include "xxh3.h"
 
 enum { HEADER = 1024, BEFORE_DATA = 2 * HEADER, PADDING = 32 * 1024 }; /* bytes of an upload */
@@ -15,25 +16,34 @@ struct member {
     struct device device;
     struct data data;
     struct job job;
+    struct state state;
+    const char *certificate; /* the client's own, as a PEM file */
+    const char *data_file;   /* a pool's device reads it before each session; NULL: the caller has filled `data` */
+    size_t job_limit;        /* the number of successive jobs, which needs a state; 0: exit when the job has ended */
+    bool in_pool;
+    char joined[TEXT];       /* uid of the last job that this process has joined */
+    char skipped[TEXT];      /* uid of the last job that it has not joined */
+    char logged[TEXT];       /* the last cause of an outage that it has logged */
     /* The body of an upload. The model is trained where its data lie, and becomes the update there. */
     float upload[(BEFORE_DATA + MODEL_BYTES + DIGEST_BYTES + PADDING) / 4];
     uint8_t model[MODEL_BYTES]; /* as it was received */
     char held[TEXT];  /* digest of `model`; empty: there is none */
     const char *out;  /* file for the final model */
     int pause;        /* milliseconds after each step: to play a slow device */
-    bool resting;     /* it has declined, and is asked again when it says so */
+    bool ineligible;  /* it has declined, and is asked again when it declares */
     int longest;      /* milliseconds: the next pause between two sessions is shorter */
     double back;      /* no session begins before this time, on the clock of clock_now */
     struct task task; /* the last one, with what is known about it: */
     struct work work;
     double deadline;  /* on the clock of clock_now */
     bool hurried;     /* its time is running out */
+    bool counted;     /* it is counted in `state` */
     bool trained;     /* `upload` and `work` are its result */
 };
 
 enum { COMPLETE = 0, FAILED_JOB = 1, MISCONFIGURED = 2 }; /* exit status */
 
-/* Until the job has ended. If the server is lost, it keeps trying to reconnect. */
+/* Runs until the job has ended, or `job_limit` jobs have. If the server is lost, it keeps trying to reconnect. */
 int take_part(struct member *member);
 
 #endif

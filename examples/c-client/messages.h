@@ -8,7 +8,7 @@
 /* What the server may say: the number of the field in ServerMessage. */
 enum kind { UNKNOWN = 0, WELCOME = 1, TASK = 2, WRAP_UP = 3, CANCEL = 4, FINISHED = 5, REFUSED = 6 };
 enum phase { TRAIN = 1, EVALUATE = 2 };
-enum reason { FAILED = 1, NOT_ELIGIBLE = 2, UNSUPPORTED = 3 };
+enum reason { FAILED = 1, NOT_ELIGIBLE = 2, UNSUPPORTED = 3, BUDGET_SPENT = 4 };
 enum code { NO_ACK = 0, ACCEPTED = 1, ROUND_CLOSED = 2, REJECTED = 3, TRY_AGAIN = 4 };
 
 enum { TEXT = 128 };
@@ -19,6 +19,7 @@ struct job {
     uint64_t seed;
     struct places down, up;
     double epochs, batch, rate;
+    uint32_t max_participations; /* 0: unlimited */
 };
 
 /* Round and attempt are in Task, WrapUp and Cancel alike. */
@@ -45,7 +46,7 @@ struct work {
 
 /* The kind of a message, and in `body` what it says. UNKNOWN for what a later version may say. */
 enum kind read_message(struct slice message, struct slice *body);
-bool read_welcome(struct slice body, struct job *job); /* false if the job has another model than this client */
+bool read_welcome(struct slice body, struct job *job); /* false if this client cannot do the job */
 void read_task(struct slice body, struct task *task);
 void read_notice(struct slice body, struct task *task); /* of WrapUp and Cancel */
 void read_finished(struct slice body, struct end *end);
@@ -53,8 +54,8 @@ void read_refused(struct slice body, struct end *end);
 enum code read_ack(struct slice body, uint64_t *reason);
 uint64_t read_held(struct slice body); /* how many bytes of an update the server has */
 
-void write_hello(struct writer *to);
-void write_declare(struct writer *to, uint64_t examples);
+void write_hello(struct writer *to, bool counts_participations);
+void write_declare(struct writer *to, uint64_t examples, uint32_t participations_left);
 void write_decline(struct writer *to, const struct task *task, enum reason reason);
 void write_stored(struct writer *to);
 void write_header(struct writer *to, const struct job *job, const struct task *task, const struct work *work,

@@ -42,9 +42,23 @@ static void read_config(struct slice json, struct job *job) {
     job->rate = number_of(config, "\"learningRate\":", 0.1);
 }
 
+/* Reads the bound in Welcome.noise_json. Returns false if there may be a bound that this client cannot read. */
+static bool read_noise(struct slice json, struct job *job) {
+    const char *const key = "\"max_participations\":";
+    char noise[4096];
+    copy(json, noise, sizeof noise);
+    const char *found = strstr(noise, key);
+    if (found == NULL) {
+        return json.length < sizeof noise;
+    }
+    const long long bound = strtoll(found + strlen(key), NULL, 10);
+    job->max_participations = bound > 0 && bound <= UINT32_MAX ? (uint32_t)bound : 0;
+    return job->max_participations > 0;
+}
+
 bool read_welcome(struct slice body, struct job *job) {
     struct field field;
-    bool down = false, up = false;
+    bool down = false, up = false, noise = true;
     *job = (struct job){.seed = 0};
     read_config((struct slice){NULL, 0}, job); /* the usual values */
     while (next_field(&body, &field)) {
@@ -67,11 +81,14 @@ bool read_welcome(struct slice body, struct job *job) {
         case 10:
             up = read_layout(field.bytes, &job->up);
             break;
+        case 30:
+            noise = read_noise(field.bytes, job);
+            break;
         default:
             break;
         }
     }
-    return down && up;
+    return down && up && noise;
 }
 
 /* One entry of the map strategy_parameters. Only mu changes what a client does. */

@@ -12,7 +12,7 @@ static bool tell(struct session *session, const char *method, const struct write
                                  NO_CONTENT;
 }
 
-bool session_begin(struct session *session, struct http *http) {
+bool session_begin(struct session *session, struct http *http, bool counts_participations) {
     uint8_t room[256];
     char name[NAME];
     struct writer hello = {.at = room, .room = sizeof room};
@@ -25,7 +25,7 @@ bool session_begin(struct session *session, struct http *http) {
         return false;
     }
     snprintf(session->path, sizeof session->path, "sessions/%s", name);
-    write_hello(&hello);
+    write_hello(&hello, counts_participations);
     return tell(session, "PUT", &hello);
 }
 

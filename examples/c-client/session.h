@@ -19,7 +19,7 @@ struct session {
 };
 
 /* Say Hello in a new session. */
-bool session_begin(struct session *session, struct http *http);
+bool session_begin(struct session *session, struct http *http, bool counts_participations);
 bool session_say(struct session *session, const struct writer *message);
 
 /* The server's next message, if there is one within so many milliseconds. `body` holds until the next call. */

@@ -8,18 +8,22 @@ static struct writer within(uint8_t room[INNER]) {
     return (struct writer){.at = room, .room = INNER};
 }
 
-void write_hello(struct writer *to) {
+void write_hello(struct writer *to, bool counts_participations) {
     uint8_t room[INNER];
     struct writer hello = within(room);
     put_bytes(&hello, 1, (struct slice){(const uint8_t *)"\x01", 1}); /* version 1 of the protocol, packed */
+    if (counts_participations) {
+        put_text(&hello, 2, "counts-participations");
+    }
     put_text(&hello, 3, "umbel-c-example");
     put_bytes(to, HELLO, written(&hello));
 }
 
-void write_declare(struct writer *to, uint64_t examples) {
+void write_declare(struct writer *to, uint64_t examples, uint32_t participations_left) {
     uint8_t room[INNER];
     struct writer declare = within(room);
     put_number(&declare, 1, examples);
+    put_number(&declare, 30, participations_left);
     put_bytes(to, DECLARE, written(&declare));
 }
 

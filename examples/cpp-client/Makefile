@@ -3,7 +3,7 @@ CORE = ../c-client
 CXXFLAGS ?= -O2 -g
 override CXXFLAGS += -std=c++17 -Wall -Wextra -Werror -I$(CORE)
 OBJECTS = $(addprefix $(CORE)/, member.o training.o transfers.o session.o reading.o writing.o layout.o protobuf.o \
-          http.o xxh3.o softmax.o device.o)
+          http.o xxh3.o softmax.o data.o device.o waiting.o certificate.o state.o files.o)
 
 umbel-client: main.cpp umbel.hpp core
 	$(CXX) $(CXXFLAGS) -o $@ main.cpp $(OBJECTS) -lcurl -lcrypto -lm

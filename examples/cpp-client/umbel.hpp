@@ -30,7 +30,7 @@ class Client {
   public:
     // Every fifth example is kept for the evaluation. Throws std::runtime_error.
     Client(Options options, const std::vector<Example> &examples)
-        : options_(std::move(options)), member_(std::make_unique<member>()) {
+        : options_(std::move(options)), certificate_(options_.tls + "/tls.crt"), member_(std::make_unique<member>()) {
         data &own = member_->data;
         if (examples.size() < HELD_OUT || examples.size() > MOST_EXAMPLES) {
             throw std::runtime_error("the device needs 5 to 2,000 examples");
@@ -43,9 +43,9 @@ class Client {
         }
         member_->device.power = options_.power.c_str();
         member_->out = options_.out.c_str();
-        const std::string certificate = options_.tls + "/tls.crt", key = options_.tls + "/tls.key";
-        const std::string authorities = options_.tls + "/ca.crt";
-        const credentials files{certificate.c_str(), key.c_str(), authorities.c_str()};
+        member_->certificate = certificate_.c_str();
+        const std::string key = options_.tls + "/tls.key", authorities = options_.tls + "/ca.crt";
+        const credentials files{certificate_.c_str(), key.c_str(), authorities.c_str()};
         curl_global_init(CURL_GLOBAL_DEFAULT);
         if (!http_open(&member_->http, options_.server.c_str(), options_.server_name.c_str(), &files)) {
             curl_global_cleanup();
@@ -66,6 +66,7 @@ class Client {
 
   private:
     Options options_;
+    std::string certificate_;
     std::unique_ptr<member> member_;
 };
 

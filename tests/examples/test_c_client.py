@@ -95,8 +95,10 @@ def test_its_reader_withstands_damaged_messages(program: Path, tmp_path: Path) -
     weight = pb.Tensor(name="weight", dtype="float32", shape=[64, 10], offset=40)
     layout = pb.Layout(tensors=[pb.Tensor(name="bias", dtype="float32", shape=[10]), weight])
     config, long = '{"epochs": 2, "batchSize": 1.5, "learningRate": 0.1}', "x" * 128
+    welcome = pb.Welcome(job=long, config_json=config, model_layout=layout, update_layout=layout)
+    welcome.noise_json = '{"max_participations": 3}'
     samples = [
-        pb.ServerMessage(welcome=pb.Welcome(job=long, config_json=config, model_layout=layout, update_layout=layout)),
+        pb.ServerMessage(welcome=welcome),
         pb.ServerMessage(task=pb.Task(phase=pb.TRAIN, round=2**64 - 1, model_digest=long, seconds_left=9)),
         pb.ServerMessage(finished=pb.Finished(outcome="Complete", reason=long, has_model=True, model_digest=long)),
         pb.ServerMessage(refused=pb.Refused(reason=pb.COME_BACK, message=long, seconds=3)),
