@@ -42,9 +42,10 @@ def run(program: Path, folder: Path, *more: str | Path, only: str = "", rows: st
 
 
 def test_the_client_in_c_does_everything_right(program: Path, tmp_path: Path) -> None:
-    said = run(program, tmp_path, "--pause", "20")  # slow enough that WrapUp cuts a training short
+    slow = ("--pause", "20")  # so that WrapUp cuts a training short
+    said = run(program, tmp_path, *slow, "--state", "{folder}")
     assert f"{len(runner.names())} of {len(runner.names())} checks are right" in said
-    for note in ("at byte 0", "once more", "as a device of a pool"):
+    for note in ("at byte 0", "once more", "as a device of a pool", "does not offer"):
         assert note not in said
 
 

@@ -60,13 +60,18 @@ class Client:
     async def take_part(self) -> bool:
         """Returns whether the job is over for this client."""
         session = await self.connection.session()
-        await session.send(pb.ClientMessage(hello=pb.Hello(protocol_versions=[9 if WRONG == "version" else 1])))
+        features = ["counts-participations"] if WRONG in ("uncounted", "forgets", "unbounded") else []
+        hello = pb.Hello(protocol_versions=[9 if WRONG == "version" else 1], features=features)
+        await session.send(pb.ClientMessage(hello=hello))
         async for message in session:
             kind = message.WhichOneof("kind")
             if kind == "welcome":
                 self.welcome = message.welcome
-                await session.send(pb.ClientMessage(declare=pb.Declare(num_examples=0 if WRONG == "examples" else 5)))
+                left = {"forgets": 2, "unbounded": 1 if (TLS / "trained").exists() else 2}.get(WRONG, 0)
+                declare = pb.Declare(num_examples=0 if WRONG == "examples" else 5, participations_left=left)
+                await session.send(pb.ClientMessage(declare=declare))
             elif kind == "task":
+                (TLS / "trained").touch()
                 if WRONG == "declares":  # the protocol allows this
                     await session.send(pb.ClientMessage(declare=pb.Declare(num_examples=7)))
                     await asyncio.sleep(0.2)

@@ -57,6 +57,9 @@ FAULTS = {
     "twice": ("keeps", "it trained again; "),
     "nothing": ("yields", "it goes on sending the update of a task that was cancelled"),
     "deadline": ("expires", GONE),
+    "uncounted": ("counts", "participations_left is 0 before its first task; "),
+    "forgets": ("counts", "participations_left is 2 after one task and a restart; "),
+    "unbounded": ("counts", "it did not decline a task beyond maxParticipations"),
 }
 
 
@@ -121,7 +124,12 @@ async def test_a_device_of_a_pool_has_to_stay_away(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("odd", "check", "note"),
-    [("anew", "downloads", "at byte 0"), ("anew", "uploads", "at byte 0"), ("haste", "rests", "as a device of a pool")],
+    [
+        ("anew", "downloads", "at byte 0"),
+        ("anew", "uploads", "at byte 0"),
+        ("haste", "rests", "as a device of a pool"),
+        ("nothing", "counts", "does not offer counts-participations"),
+    ],
 )
 async def test_what_is_optional_is_only_noted(tmp_path: Path, odd: str, check: str, note: str) -> None:
     (result,) = [result async for result in results(resolve(load(EXAMPLE / "job.yaml")), tmp_path, odd, check)]
@@ -142,6 +150,7 @@ async def test_the_client_in_python_does_everything_right(tmp_path: Path, scheme
     assert {name: result.fault for name, result in done.items()} == dict.fromkeys(runner.names(), "")
     assert not done["uploads"].note
     assert not done["rests"].note
+    assert not done["counts"].note
 
 
 def test_every_refusal_has_a_check() -> None:

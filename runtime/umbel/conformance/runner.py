@@ -154,8 +154,13 @@ async def _start_scenario(
     )
     command = [_fill_placeholders(word, values) for word in candidate.command]
     try:
-        async with client_process(command, folder / "output") as process:
-            yield Scenario(subject, server, process, candidate.patience, folder / "output")
+        async with contextlib.AsyncExitStack() as processes:
+            output = folder / "output"
+
+            async def start() -> asyncio.subprocess.Process:
+                return await processes.enter_async_context(client_process(command, output))
+
+            yield Scenario(subject, server, await start(), patience=candidate.patience, output=output, start=start)
     finally:
         server.close()
         await listener.stop(0)
@@ -182,7 +187,7 @@ def _fill_placeholders(word: str, values: Sequence[object]) -> str:
 @contextlib.asynccontextmanager
 async def client_process(command: Sequence[str], output: Path) -> AsyncIterator[asyncio.subprocess.Process]:
     """Runs the client in a process group of its own, and ends that group afterwards."""
-    with output.open("wb") as file:
+    with output.open("ab") as file:
         start = asyncio.create_subprocess_exec(
             *command, stdin=asyncio.subprocess.DEVNULL, stdout=file, stderr=file, start_new_session=True
         )

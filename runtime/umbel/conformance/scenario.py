@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Mapping
+import contextlib
+import os
+import signal
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
@@ -59,10 +62,18 @@ class Scenario:
 
     ``patience`` is the number of seconds that a training may take, and ``output`` the file with the client's output.
     The check sets ``note`` to what it could not test, or to the optional behavior that the client lacks.
+    ``start`` starts another process of the client, with the same command and files.
     """
 
     def __init__(
-        self, subject: Subject, server: PlayedServer, process: asyncio.subprocess.Process, patience: float, output: Path
+        self,
+        subject: Subject,
+        server: PlayedServer,
+        process: asyncio.subprocess.Process,
+        *,
+        patience: float,
+        output: Path,
+        start: Callable[[], Awaitable[asyncio.subprocess.Process]],
     ) -> None:
         self.server = server
         self.process = process
@@ -71,6 +82,14 @@ class Scenario:
         self.in_pool = subject.job.spec.pool is not None
         self._subject = subject
         self._output = output
+        self._start = start
+
+    async def restart(self) -> None:
+        """Kills the client without warning, and starts it again."""
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(self.process.pid, signal.SIGKILL)
+        await self.process.wait()
+        self.process = await self._start()
 
     async def within(self, awaited: Awaitable[Value], what: str, seconds: float | None = None) -> Value:
         """Awaits a result with a timeout.
@@ -150,28 +169,39 @@ class Scenario:
     async def join(self, epoch: int = 1) -> PlayedSession:
         """Wait for a session, and let the client join."""
         session = await self.session()
-        subject = self._subject
         hello = (await self.message(session, "hello")).hello
+        await self.welcome(session, hello, epoch=epoch)
+        return session
+
+    async def welcome(
+        self, session: PlayedSession, hello: pb.Hello, *, epoch: int = 1, noise_json: str | None = None
+    ) -> pb.Declare:
+        """Answers Hello, and returns the client's Declare.
+
+        Args:
+            noise_json: Replaces the job's differential privacy.
+        """
+        subject = self._subject
         version = messages.common_version(hello.protocol_versions)
         if version is None:
             raise ClientFault(f"protocol_versions in Hello is {list(hello.protocol_versions)}, without 1")
-        layouts = (subject.down, subject.up)
-        session.send(
-            messages.welcome(
-                version,
-                subject.job,
-                uid=UID,
-                epoch=epoch,
-                config=subject.config,
-                layouts=layouts,
-                scalars=subject.strategy.scalars,
-                features=hello.features,
-            )
+        message = messages.welcome(
+            version,
+            subject.job,
+            uid=UID,
+            epoch=epoch,
+            config=subject.config,
+            layouts=(subject.down, subject.up),
+            scalars=subject.strategy.scalars,
+            features=hello.features,
         )
-        declared = (await self.message(session, "declare", seconds=600)).declare.num_examples
-        if not 1 <= declared <= subject.job.spec.limits.max_examples:
-            raise ClientFault(f"num_examples in Declare is {declared}")
-        return session
+        if noise_json is not None:
+            message.welcome.noise_json = noise_json
+        session.send(message)
+        declare = (await self.message(session, "declare", seconds=600)).declare
+        if not 1 <= declare.num_examples <= subject.job.spec.limits.max_examples:
+            raise ClientFault(f"num_examples in Declare is {declare.num_examples}")
+        return declare
 
     def give(
         self,

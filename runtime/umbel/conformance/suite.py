@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 
-from umbel.conformance import checks, refusals, transfers
+from umbel.conformance import checks, participations, refusals, transfers
 from umbel.conformance.scenario import Scenario
 
 Play = Callable[[Scenario], Awaitable[None]]
@@ -44,6 +44,7 @@ CHECKS = {
     **_named(transfers.repeats, transfers.resends, transfers.uploads, transfers.persists, transfers.desists),
     **_named(transfers.drops, transfers.concedes, transfers.keeps, transfers.yields, transfers.expires),
     **_named(refusals.waits, refusals.slows, refusals.rests),
+    **_named(participations.counts),
     **{
         name: Check(partial(refusals.obeys, reason=reason), f"{inspect.getdoc(refusals.obeys)} {reason}")
         for name, reason in PERMANENT.items()
