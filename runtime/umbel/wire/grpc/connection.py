@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import copy
+import gc
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
@@ -52,6 +53,7 @@ TRANSFER_OPTIONS: list[tuple[str, int]] = [
     ("grpc.http2.bdp_probe", 0),
     ("grpc.http2.lookahead_bytes", frames.WINDOW_BYTES),
 ]
+COLLECT_SECONDS = 0.1  # by then the caller has handled the error that made it close the connection
 SERVICE = "umbel.v1.Federation"
 CALL_SECONDS = 7.0  # twice this is well below the silence after which the server sends a PING
 
@@ -117,6 +119,7 @@ class GrpcConnection:
         self._transfers = transfers
         self._first_frame = frames.FIRST_FRAME_BYTES  # longer only after an upload that was accepted at its first try
         self._quick = False  # that upload was quick too
+        self._is_device = bool(credentials.device)
         device = ((DEVICE, credentials.device),) if credentials.device else None
 
         def call(method: Any, name: str, encode: Any, decode: Any) -> Any:
@@ -147,7 +150,9 @@ class GrpcConnection:
         )
 
     async def session(self) -> GrpcSession:
-        self._transfers.get_state(try_to_connect=True)  # connects now, so the first transfer need not wait for it
+        # A silo's first transfer need not wait for a handshake. Most sessions of a device have no transfer.
+        if not self._is_device:
+            self._transfers.get_state(try_to_connect=True)
         return GrpcSession(self._session(), self._proxy)
 
     async def get_model(self, request: pb.GetModelRequest, into: NDArray[np.uint8]) -> bytes:
@@ -227,6 +232,10 @@ class GrpcConnection:
     async def close(self) -> None:
         for channel in (self._control, self._transfers):
             await channel.close()
+        if self._is_device:
+            # A closed channel keeps dialing for as long as one of its calls exists. A failed call is in a reference
+            # cycle with its exception, and a waiting device allocates too little to trigger a collection.
+            asyncio.get_running_loop().call_later(COLLECT_SECONDS, gc.collect)
 
 
 def _proxy(where: str) -> str:
