@@ -4323,6 +4323,7 @@ spec:
                 type: object
                 properties:
                   connected:
+                    description: Devices that are connected to the server.
                     type: integer
                     format: int64
                     minimum: 0

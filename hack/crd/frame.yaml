@@ -493,6 +493,7 @@ spec:
                   type: object
                   properties:
                     connected:
+                      description: Devices that are connected to the server.
                       type: integer
                       format: int64
                       minimum: 0

@@ -399,6 +399,16 @@ alerts:
     severity: "critical"
     # Remaining validity at which it fires. Keep it below a third of a certificate's lifetime, when it is renewed.
     hours: 6
+  # UmbelPoolCertificateExpires: The pool certificate of fl_namespace/fl_job expires soon.
+  poolCertificateExpires:
+    # Whether it is there.
+    enabled: true
+    # How long it has to hold.
+    for: "5m"
+    # Its label severity.
+    severity: "warning"
+    # Remaining validity at which it fires. It should be enough to update every device.
+    days: 30
   # UmbelAuthorityLost: The hub has lost its CA.
   authorityLost:
     # Whether it is there.

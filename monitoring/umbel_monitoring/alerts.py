@@ -16,6 +16,7 @@ CERTIFICATE_HOURS = 6
 CHECKPOINT_ROUNDS = 2
 HEARTBEAT_SECONDS = 120
 CA_DAYS = 30
+POOL_DAYS = 30
 REJECTED_RATIO = 0.2
 # The metrics are selected by name, because `or` drops a series that has the same labels as one of another metric.
 CERTIFICATES_END = (
@@ -363,6 +364,18 @@ min {PER_JOB} ({{__name__=~"{CERTIFICATES_END}"}}) - time()
                         "when it is renewed."
                     ),
                 )
+            },
+        ),
+        Alert(
+            name="UmbelPoolCertificateExpires",
+            key="poolCertificateExpires",
+            expr=f"min {PER_JOB} (fl_pool_certificate_expiry_timestamp_seconds) - time()\n  < <<days>> * 86400",
+            hold="5m",
+            severity="warning",
+            summary=f"The pool certificate of {JOB} expires soon",
+            description=f"Devices of {JOB} use a certificate that expires in {{{{ $value | humanizeDuration }}}}.",
+            parameters={
+                "days": (POOL_DAYS, "Remaining validity at which it fires. It should be enough to update every device.")
             },
         ),
         Alert(

@@ -52,8 +52,8 @@ def counts(query: str, by: str = "") -> str:
 
 def phase_or_wait(phase: str) -> str:
     """Returns a query with one series for each job. Its label ``phase`` is that of the query ``phase``, unless the job
-    waits for an approval, its turn or queued silos."""
-    shown = 'reason=~"WaitingForApproval|WaitingForTurn|WaitingForQueuedSilos"'
+    waits for an approval, its turn, queued silos or resting devices."""
+    shown = 'reason=~"WaitingForApproval|WaitingForTurn|WaitingForQueuedSilos|WaitingForRestingDevices"'
     waits = by_job("fl_federatedjob_waiting", "max", "reason", where=shown)
     named = with_label(f"{waits} == 1", "phase", "$1", "reason")
     return f"(max by ({JOB_LABELS}, phase) ({named}) or on ({JOB_LABELS}) {phase} == 1)"

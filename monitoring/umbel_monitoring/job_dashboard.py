@@ -28,7 +28,7 @@ def build() -> dashboard.Dashboard:
     details = [
         ("Rounds", [_phase(), *_rounds()]),
         ("Model over time", _model()),
-        ("Members", _members()),
+        ("Members", [*_members(), _next_return()]),
         ("Server", [*_server(), _certificates()]),
     ]
     return new_dashboard(JOB, description, "24h", job_summary.rows(), job_variables(one=True), details)
@@ -62,13 +62,27 @@ def _phase() -> Panel:
 
 
 def _certificates() -> Panel:
+    pool = by_job("fl_pool_certificate_expiry_timestamp_seconds", "min")
+    silos = by_job("fl_silo_certificate_earliest_expiry_timestamp_seconds", "min")
     return number(
         "First certificate expires in",
-        "Covers the connected silos and the server. Certificates are renewed at two thirds of their life.",
+        "Covers the server, and the connected silos or the pool. The hub renews all but a pool's certificate.",
         "s",
-        Query(f"{by_job('fl_silo_certificate_earliest_expiry_timestamp_seconds', 'min')} - time()", "silos"),
+        Query(f"({pool} or {silos}) - time()", "silos"),
         Query(f"{by_job('fl_server_certificate_expiry_timestamp_seconds', 'min')} - time()", "server"),
         steps=[(None, BAD), (CERTIFICATE_HOURS * HOUR, GOOD)],
+        width=8,
+    ).no_value("n/a")
+
+
+def _next_return() -> Panel:
+    seconds_left = f"{by_job('fl_devices_next_return_timestamp_seconds')} - time()"
+    return number(
+        "First resting device returns in",
+        "Only the devices of a pool rest, for spec.pool.restSeconds after they have trained.",
+        "s",
+        Query(f"{seconds_left} or 0 * {by_job('fl_job_round')}"),
+        words={0: "none is resting"},
         width=8,
     ).no_value("n/a")
 
@@ -165,9 +179,10 @@ def _members() -> Sequence[Panel]:
     return [
         graph(
             "Members",
-            "The job's members, by whether they are connected. Queued and paused members are also absent.",
+            "The job's silos, connected or absent. Queued and paused silos are also absent. For a pool, its connected "
+            "and its resting devices.",
             "none",
-            Query(by_job("fl_silos", "max", "state"), "{{state}}"),
+            Query(f"{by_job('fl_devices', 'max', 'state')} or on () {by_job('fl_silos', 'max', 'state')}", "{{state}}"),
             Query(by_job("fl_silos_queued"), "queued"),
             Query(by_job("fl_silos_paused"), "paused"),
         ),

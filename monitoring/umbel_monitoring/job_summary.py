@@ -33,6 +33,7 @@ WAITS = (
     ("fl_federatedjob_waiting", 'reason="WaitingForSilos"', "Silos to connect"),
     ("fl_federatedjob_waiting", 'reason="WaitingForQueuedSilos"', "Queued silos"),
     ("fl_round_waiting_for_queued_silos", "", "Queued silos"),
+    ("fl_federatedjob_waiting", 'reason="WaitingForRestingDevices"', "Resting devices"),
     ("fl_job_status_phase", 'phase="Gathering"', "Silos to connect"),
     ("fl_job_status_phase", 'phase="Training"', ANSWERS),
     ("fl_job_status_phase", 'phase="Training"', "Silos to train"),

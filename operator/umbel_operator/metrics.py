@@ -31,8 +31,15 @@ from umbel.server.telemetry.container_collector import register_resource_metrics
 SILO_STATES = ("Ready", "Unknown", "Invited", "Suspended")
 PHASES = ("Progressing", job_states.SUSPENDED, *job_states.ENDED)
 IN_LINE = ("WaitingForApproval", "WaitingForTurn")  # nothing is wrong with such a job, and nothing of it runs
-WAITING = ("Starting", "WaitingForSilos", "WaitingForQueuedSilos", "WaitingForEndpoint", "TooFewSilos", *IN_LINE)
-WAITING += ("WaitingForRestingDevices",)
+WAITING = (
+    "Starting",
+    "WaitingForSilos",
+    "WaitingForQueuedSilos",
+    "WaitingForEndpoint",
+    "TooFewSilos",
+    *IN_LINE,
+    "WaitingForRestingDevices",
+)
 FAILURES = (
     "TooManyAbandoned",
     "PreflightFailed",

@@ -57,6 +57,7 @@ LOST = of("fl_client_updates_total", outcome="lost")
 REFUSED = of("fl_client_updates_rejected_total", reason="NOT_FINITE")
 SILO_CERTIFICATE = of("fl_silo_certificate_earliest_expiry_timestamp_seconds")
 SERVER_CERTIFICATE = of("fl_server_certificate_expiry_timestamp_seconds")
+POOL_CERTIFICATE = of("fl_pool_certificate_expiry_timestamp_seconds")
 HUB_CERTIFICATE = of("fl_federatedjob_certificate_earliest_expiry_timestamp_seconds", instance="operator")
 END = (SILO_CERTIFICATE, SERVER_CERTIFICATE, HUB_CERTIFICATE)
 READY = of("fl_federatedjob_server_ready")
@@ -364,6 +365,20 @@ CERTIFICATES += [
         "renewed at two thirds",
         {SILO_CERTIFICATE: f"{8 * HOUR}+0x60 {24 * HOUR}+0x300", HUB_CERTIFICATE: f"{24 * HOUR}+0x300"},
         "5h",
+    ),
+    fires(
+        "UmbelPoolCertificateExpires",
+        "in 29 days",
+        {POOL_CERTIFICATE: f"{29 * 24 * HOUR}+0x30"},
+        "6m",
+        "Devices of oncology/trial use a certificate that expires in 28d 23h 54m 0s.",
+    ),
+    silent("UmbelPoolCertificateExpires", "in 31 days", {POOL_CERTIFICATE: f"{31 * 24 * HOUR}+0x30"}, "20m"),
+    silent(
+        "UmbelWaitingForSilos",
+        "a resting fleet",
+        {of("fl_federatedjob_waiting", reason="WaitingForRestingDevices"): "1+0x60"},
+        "55m",
     ),
     Scenario(
         "UmbelAuthorityExpires",

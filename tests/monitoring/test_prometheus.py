@@ -40,6 +40,7 @@ ALL = [query for path in FILES for query in queries(read(path)) if query.panel !
 # These panels change only if the server is broken, or too quickly to be observed.
 STILL = {"Updates held", "Checkpoints not written", "How long an update is held"}
 STILL |= {"Jobs queued", "Approvals pending"}  # no other job holds this one up; see test_grafana.py
+STILL |= {"First resting device returns in"}  # this job has no pool
 CONSTANT = {*ENDS, *LIMITS, "Silos of the job B", "Members B", "Members C"}  # no silo is queued or paused
 MOVING = [query for query in ALL if query.panel not in STILL and query.said not in CONSTANT]
 
@@ -86,6 +87,7 @@ def test_a_variable_offers_the_job(scene: Scene, path: Path) -> None:
 
 def test_every_fault_fired_its_alert(scene: Scene) -> None:
     known = {alert.name for group in alerts.GROUPS for alert in group.alerts}
+    known.remove("UmbelPoolCertificateExpires")  # tests/wire/test_fleet.py reads its metric from a pool's server
     # These need a hub of their own. tests/api/test_lost_ca.py reads their metrics from a real operator.
     assert set(scene.fired) == known - {"UmbelAuthorityLost", "UmbelWatchesRefused", "UmbelOperatorRestarts"}
 

@@ -164,6 +164,7 @@ TROUBLES = [
     ),
     Trouble("UmbelMetricsWithheld", "too few silos evaluate", {known.WITHHELD: streak, **PROGRESSING}),
     Trouble("UmbelCertificateExpires", "it is renewed late", {known.SILO_CERTIFICATE: while_troubled(HOUR, DAY)}),
+    Trouble("UmbelPoolCertificateExpires", "it is renewed", {known.POOL_CERTIFICATE: while_troubled(DAY, 365 * DAY)}),
     Trouble("UmbelAuthorityLost", "it is restored", {known.CA_LOST: while_troubled(1)}),
     Trouble(
         "UmbelAuthorityExpires",

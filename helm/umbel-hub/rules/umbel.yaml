@@ -242,7 +242,7 @@ groups:
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelMetricsWithheld.md" | quote }}
       {{- end }}
   {{- end }}
-  {{- if or (.Values.alerts.certificateExpires).enabled (.Values.alerts.authorityLost).enabled (.Values.alerts.authorityExpires).enabled }}
+  {{- if or (.Values.alerts.certificateExpires).enabled (.Values.alerts.poolCertificateExpires).enabled (.Values.alerts.authorityLost).enabled (.Values.alerts.authorityExpires).enabled }}
   - name: umbel-certificates
     rules:
       {{- if (.Values.alerts.certificateExpires).enabled }}
@@ -258,6 +258,20 @@ groups:
           description: >-
             The first certificate of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} ends in {{`{{ $value | humanizeDuration }}`}}. It should have been renewed at two thirds of its life.
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelCertificateExpires.md" | quote }}
+      {{- end }}
+      {{- if (.Values.alerts.poolCertificateExpires).enabled }}
+      - alert: UmbelPoolCertificateExpires
+        expr: >-
+          min by (fl_namespace, fl_job) (fl_pool_certificate_expiry_timestamp_seconds) - time()
+            < {{ .Values.alerts.poolCertificateExpires.days }} * 86400
+        for: {{ .Values.alerts.poolCertificateExpires.for }}
+        labels: {{ merge (dict "severity" .Values.alerts.poolCertificateExpires.severity) $labels | toJson }}
+        annotations:
+          summary: >-
+            The pool certificate of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} expires soon
+          description: >-
+            Devices of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} use a certificate that expires in {{`{{ $value | humanizeDuration }}`}}.
+          runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelPoolCertificateExpires.md" | quote }}
       {{- end }}
       {{- if (.Values.alerts.authorityLost).enabled }}
       - alert: UmbelAuthorityLost

@@ -92,6 +92,13 @@ certificateExpires:
   severity: critical
   # Remaining validity at which it fires. Keep it below a third of a certificate's lifetime, when it is renewed.
   hours: 6
+# UmbelPoolCertificateExpires: The pool certificate of fl_namespace/fl_job expires soon
+poolCertificateExpires:
+  enabled: true
+  for: 5m
+  severity: warning
+  # Remaining validity at which it fires. It should be enough to update every device.
+  days: 30
 # UmbelAuthorityLost: The hub has lost its CA
 authorityLost:
   enabled: true

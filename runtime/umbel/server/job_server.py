@@ -31,7 +31,7 @@ from umbel.sdk.data_names import file_metadata
 from umbel.secure_aggregation.server_side import aggregation_of
 from umbel.server.engine_driver import EngineDriver
 from umbel.server.handlers.federation_service import FederationService
-from umbel.server.members import fleet, handover
+from umbel.server.members import handover
 from umbel.server.members.join_limit import JoinLimit
 from umbel.server.members.sessions import Sessions
 from umbel.server.model_records import ModelRecords
@@ -47,7 +47,7 @@ from umbel.server.storage import model_uri
 from umbel.server.storage.best_model import BestModel
 from umbel.server.storage.checkpoint_store import CheckpointStore
 from umbel.server.storage.history import History
-from umbel.server.telemetry import tracing
+from umbel.server.telemetry import fleet, tracing
 from umbel.server.telemetry.logs import Log
 from umbel.server.telemetry.metrics import ServerMetrics
 from umbel.server.telemetry.publication import Publication

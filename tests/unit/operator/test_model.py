@@ -346,6 +346,16 @@ async def test_a_model_that_a_server_still_uses_is_waited_for(api: Api) -> None:
     assert api.clock.now > 1030
 
 
+async def test_the_handover_to_a_pool_is_not_waited_for(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(api.clock, "time", time.time, raising=False)
+    job(api, "Complete")
+    api.one("FederatedJob", "digits")["status"]["devices"] = {"handoverUntil": "2999-01-01T00:00:00Z"}
+    annotate(api)
+    began = api.clock.now
+    assert (await finished(api)).round == 7
+    assert api.clock.now == began
+
+
 @pytest.mark.parametrize("has_volume", [False, True])
 async def test_the_model_of_an_earlier_job_is_not_mistaken(api: Api, has_volume: bool) -> None:
     annotate(api)

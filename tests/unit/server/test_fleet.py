@@ -9,8 +9,8 @@ import pytest
 from unit.rounds.play import job
 from unit.rounds.pool_rounds import SMALL, phones, play
 
-from umbel.server.members.fleet import Fleet
 from umbel.server.telemetry.device_faults import DeviceFaults
+from umbel.server.telemetry.fleet import Fleet
 
 DAY = 86_400
 NOISE = {"unit": "Member", "epsilon": 2, "delta": 1e-5, "clip": 1}

@@ -128,8 +128,11 @@ def _count_queued(job: Object) -> str:
 
 def _describe_devices(status: Object) -> Iterator[str]:
     devices = status.get("devices") or {}
-    if devices:
-        yield status["silos"]["summary"]
+    if "nextReturn" in devices:
+        resting = f"{devices['resting']} resting, of which the first returns at {devices['nextReturn']}"
+        yield f"{devices['connected']} connected; {resting}"
+    elif devices:
+        yield f"{devices['connected']} connected"
     if "handoverUntil" in devices:
         yield f"the handover of the final model ends at {devices['handoverUntil']}"
     if "certificateExpiry" in devices:

@@ -204,11 +204,11 @@ def _devices(view: JobView) -> Object:
 
 
 def _summarize(devices: Object) -> dict[str, str]:
-    """Builds a pool's status.silos.summary, which `kubectl get` prints."""
+    """Builds a pool's status.silos.summary, which `kubectl get` prints. A space would shift its columns."""
     if not devices:
         return {}
-    resting = f", {devices['resting']} resting (next {devices['nextReturn']})" if "nextReturn" in devices else ""
-    return {"summary": f"{devices['connected']} connected{resting}"}
+    resting = f",resting={devices['resting']},next={devices['nextReturn']}" if "nextReturn" in devices else ""
+    return {"summary": f"connected={devices['connected']}{resting}"}
 
 
 def _outside_interference(view: JobView) -> Iterable[Condition]:

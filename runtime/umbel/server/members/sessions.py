@@ -6,9 +6,9 @@ import itertools
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
-from umbel.server.members.fleet import Fleet
 from umbel.server.members.handover import Handover
 from umbel.server.members.waker import Waker
+from umbel.server.telemetry.fleet import Fleet
 from umbel.server.telemetry.silo_table import SiloTable
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.mailbox import Mailbox

@@ -22,10 +22,10 @@ from umbel.job import FederatedJob
 from umbel.rounds.reasons import RELEASING, UNMASKING, WAITING_FOR_QUEUED_SILOS
 from umbel.rounds.view import View
 from umbel.server.code_check import warn_of_other_code
-from umbel.server.members.fleet import Fleet
 from umbel.server.released_rounds import ReleasedRounds, without_silos
 from umbel.server.storage.checkpoint_store import FULL, CheckpointInfo
 from umbel.server.storage.history import History
+from umbel.server.telemetry.fleet import Fleet
 from umbel.server.telemetry.logs import Log
 from umbel.server.telemetry.metrics import ServerMetrics
 from umbel.server.telemetry.silo_table import SiloTable

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from unit.operator.hub.world import NOW, World, started
+from unit.operator.hub.test_terms_and_continuing import Later
+from unit.operator.hub.world import NOW, World, federated_job, started
 
 from umbel_operator.cli.results import job_screen
 from umbel_operator.conditions import timestamp
@@ -33,7 +34,7 @@ def test_a_resting_fleet_is_not_waiting_for_silos() -> None:
     world.settle()
     assert world.said("Progressing") == ("True", "WaitingForRestingDevices")
     assert world.status["devices"] == devices
-    assert world.status["silos"]["summary"] == "2 connected, 240 resting (next 2030-01-02T03:04:05Z)"
+    assert world.status["silos"]["summary"] == "connected=2,resting=240,next=2030-01-02T03:04:05Z"
     assert any(line.startswith("devices") and "240 resting" in line for line in job_screen.lines(world.obj))
     metrics = job_metrics.job_metrics(world.obj, [])
     assert metrics["fl_federatedjob_waiting", ("WaitingForSilos",)] == 0
@@ -72,3 +73,13 @@ def test_deleting_the_job_ends_the_handover() -> None:
     assert world.plan().lingers
     world.obj["metadata"]["deletionTimestamp"] = timestamp(NOW)
     assert not world.plan().lingers
+
+
+def test_a_continuing_job_starts_on_the_node_where_the_earlier_volume_is_attached() -> None:
+    world = Later(**{**POOL, "rounds": {"total": 6, "updates": 200}})
+    world.earlier |= {"spec": federated_job(**POOL)["spec"], "status": handing_over().status}
+    world.settle()
+    assert world.replicas == 1
+    affinity = world.one("StatefulSet")["spec"]["template"]["spec"]["affinity"]["podAffinity"]
+    (preferred,) = affinity["preferredDuringSchedulingIgnoredDuringExecution"]
+    assert "12345678-9" in preferred["podAffinityTerm"]["labelSelector"]["matchLabels"].values()
