@@ -202,6 +202,7 @@ nav:
           - reference/objects.md
           - reference/server.md
           - reference/pools.md
+          - reference/device-client.md
           - reference/direct.md
           - reference/prometheus.md
       - Silos:
