@@ -70,6 +70,16 @@ def test_finishing_keeps_only_the_model_and_the_counts(tmp_path):
     }
 
 
+def test_a_job_without_a_task_counts_only_if_it_leaves_a_model(tmp_path):
+    ledger = JobLedger(tmp_path, 1)
+    ledger.open("failed")
+    ledger.finish("failed")
+    assert (ledger.used, ledger.may_join("failed")) == (0, False)
+    store_model(ledger.open("a"), "a")
+    ledger.finish("a")
+    assert (ledger.is_done, final_job(tmp_path)) == (True, "a")
+
+
 def test_a_power_cut_after_storing_the_model_is_repaired_at_the_next_start(tmp_path):
     store_model(start_job(JobLedger(tmp_path, 1), "a"), "a")
     assert JobLedger(tmp_path, 1).is_done

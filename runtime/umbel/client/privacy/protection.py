@@ -184,7 +184,7 @@ class Protection:
 
     def open_upload_note(self, welcome: pb.Welcome) -> None:
         if HOLDS_UPDATES in welcome.features and self._upload_note is None:
-            self._upload_note = UploadNote(self._state, welcome.job_uid)
+            self._upload_note = UploadNote(self._device_state, welcome.job_uid)
 
     def note_answered(self, running: RunningTask) -> None:
         if self._upload_note is not None and isinstance(running.reply, pb.UpdateHeader):

@@ -46,6 +46,7 @@ class JobLedger:
         self._limit = limit
         self._jobs: list[str] = []
         self._current: str | None = None
+        self._ended_uncounted: str | None = None  # it gave this device neither a task nor a model
         self._load()
         if self._current is not None and self._current in map(final_job, (state, self._folder_of(self._current))):
             self.finish(self._current)  # the last process ended before it could do so
@@ -79,10 +80,10 @@ class JobLedger:
         return self._current is None and not self._has_room()
 
     def has_closed(self, uid: str) -> bool:
-        return uid in self._jobs and uid != self._current
+        return uid == self._ended_uncounted or (uid in self._jobs and uid != self._current)
 
     def may_join(self, uid: str) -> bool:
-        return uid == self._current or (uid not in self._jobs and self._has_room())
+        return uid == self._current or (not self.has_closed(uid) and self._has_room())
 
     def open(self, uid: str) -> Path:
         """Returns the state folder of a job that the device may join. This does not count the job. Raises DiskFault."""
@@ -108,8 +109,12 @@ class JobLedger:
     def finish(self, uid: str) -> None:
         """Moves an ended job's final model into place, if there is one, and closes the job. Raises DiskFault."""
         folder = self._folder_of(uid)
+        has_model = final_job(folder) == uid
+        if not has_model and uid != self._current:
+            self._ended_uncounted = uid
+            return self._remove_folders()
         with _as_disk_fault(self._state):
-            if final_job(folder) == uid:
+            if has_model:
                 (folder / MODEL).replace(self._state / MODEL)  # its content is on the disk already
                 files.sync(self._state)
                 log.info("the newest final model is in %s", self._state / MODEL)
