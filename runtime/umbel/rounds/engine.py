@@ -73,6 +73,10 @@ class Engine:
         self._wake = None
         return state.actions
 
+    def note_model_request(self, silo: str) -> None:
+        """Notes that a member has accepted its task. No transition can follow, so this skips the cost of an event."""
+        self._state.membership.confirm_task(silo)
+
     @property
     def wake_at(self) -> float | None:
         """The time at which the next `Tick` is due if no event comes before; None: never."""

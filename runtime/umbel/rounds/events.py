@@ -57,13 +57,6 @@ class Declared:
 
 
 @value
-class ModelRequested:
-    """A device of a pool has asked for a model, which shows that it has accepted its task."""
-
-    silo: str
-
-
-@value
 class Left:
     """A session has ended, for any reason."""
 
@@ -357,7 +350,6 @@ Event = (
     | Loading
     | ClientFailed
     | Declared
-    | ModelRequested
     | Left
     | Leaving
     | PauseAsked

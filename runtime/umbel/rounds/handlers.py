@@ -31,8 +31,6 @@ def handle(state: State, event: ev.Event) -> None:
             _on_update_arrived(state, event)
         case ev.Joined():
             _on_joined(state, event)
-        case ev.ModelRequested():
-            state.membership.confirm_task(event.silo)
         case ev.Loading():
             state.membership.begin_loading(event.silo, state.now)
         case ev.ClientFailed():

@@ -30,7 +30,7 @@ def test_only_devices_that_accepted_their_task_rest() -> None:
     """The first decline ends the attempt, so the second one arrives too late, as it does from clients of 0.9.0."""
     it = play(rest=DAY)
     it.join(*phones(1, 2, 3))
-    it.tell(ev.ModelRequested("phones/1"))
+    it.engine.note_model_request("phones/1")
     it.decline("phones/2", reason=NOT_ELIGIBLE)
     it.tell(ev.Declined("phones/3", 1, 1, False, NOT_ELIGIBLE))
     away = sent_away(it.done)

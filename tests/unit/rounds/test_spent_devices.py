@@ -77,7 +77,7 @@ def test_a_device_that_was_not_eligible_comes_back_with_its_own_count() -> None:
     play = start()
     join(play, 1, 2, 3, left=1)
     for name in phones(2, 3):
-        play.tell(ev.ModelRequested(name))
+        play.engine.note_model_request(name)
     assert list(sent_away(play.decline("phones/1", reason="DECLINE_NOT_ELIGIBLE"))) == phones(1)
     join(play, 1, 4, 5, left=1)
     assert sorted(last(play.done, do.OpenRound).cohort) == phones(1, 4, 5)
@@ -86,7 +86,7 @@ def test_a_device_that_was_not_eligible_comes_back_with_its_own_count() -> None:
 def test_a_device_that_never_began_its_task_declares_its_count_again() -> None:
     play = start()
     join(play, 1, 2, 3, left=1)
-    play.tell(ev.ModelRequested("phones/2"))
+    play.engine.note_model_request("phones/2")
     assert sorted(sent_away(play.decline("phones/1", reason="DECLINE_NOT_ELIGIBLE"))) == phones(1, 3)
     join(play, 3, 4, 5, left=1)
     assert sorted(last(play.done, do.OpenRound).cohort) == phones(3, 4, 5)

@@ -86,8 +86,7 @@ class FederationService:
 
     async def get_model(self, silo: str, request: pb.GetModelRequest) -> Broadcast:
         self._members.check(silo, request.job_uid, "GetModel")
-        if self._sessions.fleet:
-            self._driver.feed(ev.ModelRequested(silo))
+        self._driver.engine.note_model_request(silo)
         model = await self._driver.model.fetch(request.model_version, request.codec)
         if model is None:
             self._traffic.requests["GetModel", "NOT_FOUND"] += 1
