@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import pytest
+from manifests import job_manifest
 
+from umbel.job import parse, resolve
 from umbel.rounds.members.population import Population
 from umbel.rounds.members.presence import HOUR, Presence
+from umbel.rounds.members.virtual_pool import VirtualPool
 
 NIGHTS = [0.3] * 6 + [0.0] * 18
 
@@ -59,3 +62,15 @@ def test_nobody_is_selected_again_before_it_has_rested() -> None:
     clock.now = HOUR
     available, _ = members.available_totals()
     assert available == 100
+
+
+def test_resting_devices_do_not_keep_the_others_from_a_pool() -> None:
+    """When 40 of 100 devices rest, about 24 of the other 60 are still eligible."""
+    spec = {"app": {"client": "client:app"}, "pool": {"name": "phones"}, "rounds": {"total": 1, "updates": 100}}
+    job = resolve(parse(job_manifest("job", spec | {"privacy": {"minCohort": 100}})))
+    presence = Presence([0.4], 0.0, seed=1, clock=Clock())
+    for device in range(40):
+        presence.rest(device, HOUR)
+    pool = VirtualPool(job, 100, name=str, examples=lambda names: [1] * len(names), presence=presence, timed=True)
+    assert set(pool.available()) == {str(device) for device in range(40, 100) if presence.is_available(device)}
+    assert len(pool.available()) == pytest.approx(24, abs=8)

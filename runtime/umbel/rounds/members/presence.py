@@ -37,10 +37,15 @@ class Presence:
         self._end_due_rests()
         return max(0, int(size * self._share()) - len(self._resting))
 
+    def count_candidates(self, size: int) -> int:
+        """Returns at most how many of ``size`` clients can be selected now, after ending the rests that are over."""
+        self._end_due_rests()
+        return size - len(self._resting) if self._share() else 0
+
     def is_available(self, client: int) -> bool:
         """Whether a client can be selected now. Its eligibility changes only with the hour.
 
-        Call `count` first if time has passed, since only that ends the rests that are over.
+        Count first if time has passed, since only that ends the rests that are over.
         """
         if client in self._resting:
             return False

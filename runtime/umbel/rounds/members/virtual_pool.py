@@ -133,7 +133,7 @@ class VirtualPool(PoolMembership):
             return silo not in self.sessions and silo not in busy and self._presence.is_available(number)
 
         wanted = max(ARRIVALS * self._updates, self._waiting - len(self.sessions))
-        count = min(wanted, self._presence.count(self._size) - len(self.sessions))
+        count = min(wanted, self._presence.count_candidates(self._size) - len(self.sessions))
         arrivals = {self._name(number): number for number in draw(self._size, count, self._arrivals, may_come)}
         self._numbers |= arrivals
         for silo, examples in zip(arrivals, self._count_examples(list(arrivals)) if arrivals else (), strict=True):
