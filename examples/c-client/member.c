@@ -96,6 +96,7 @@ static void work_on(struct member *member, const struct task *task) {
         fprintf(stderr, "round %" PRIu64 ": evaluation %s, accuracy %.3f\n", task->round, answer, score.accuracy);
     } else {
         member->trained = member->trained || train(member, task, &member->work);
+        member->rest_ends = (double)clock_now() + 1000 * member->job.rest_seconds;
         if (member->trained) {
             answer = send_update(member, task, &member->work);
             fprintf(stderr, "round %" PRIu64 ": update %s, %" PRIu64 " of %" PRIu64 " steps\n", task->round, answer,
@@ -192,6 +193,14 @@ static bool is_new_cause(struct member *member, const char *text) {
     return differs;
 }
 
+static int begin_rest(struct member *member, double seconds) {
+    member->back = (double)clock_now() + 1000 * seconds;
+    if (seconds > 0 && !state_begin_rest(&member->state, seconds)) {
+        fprintf(stderr, "%s: cannot be written; a restart would end this rest\n", member->state.folder);
+    }
+    return STAY_AWAY;
+}
+
 static int accept_refusal(struct member *member, const struct end *refusal) {
     if (is_new_cause(member, refusal->reason)) {
         fprintf(stderr, "the server refused this client: %s\n", refusal->reason);
@@ -200,14 +209,7 @@ static int accept_refusal(struct member *member, const struct end *refusal) {
         member->longest = LONGEST_ABSENCE; /* only another job can change the answer */
         return member->job_limit > 0 ? BACK_OFF : MISCONFIGURED;
     }
-    if (refusal->seconds > 0) {
-        member->back = (double)clock_now() + 1000 * refusal->seconds;
-        if (!state_begin_rest(&member->state, refusal->seconds)) {
-            fprintf(stderr, "%s: cannot be written; a restart would end this rest\n", member->state.folder);
-        }
-        return STAY_AWAY;
-    }
-    return BACK_OFF;
+    return refusal->seconds > 0 ? begin_rest(member, refusal->seconds) : BACK_OFF;
 }
 
 static int obey(struct member *member, enum kind kind, struct slice body) {
@@ -234,7 +236,9 @@ static int obey(struct member *member, enum kind kind, struct slice body) {
 /* Between tasks, a pool's device leaves if it is not eligible. A silo stays, and declares once it is eligible again. */
 static int check_eligibility(struct member *member) {
     if (member->in_pool) {
-        return member->ineligible || why_not(&member->device) != NULL ? STAY_AWAY : GO_ON;
+        /* The server announces a rest only when the round closes. A device that leaves earlier begins it itself. */
+        const double rest = (member->rest_ends - (double)clock_now()) / 1000;
+        return member->ineligible || why_not(&member->device) != NULL ? begin_rest(member, rest) : GO_ON;
     }
     return member->ineligible && why_not(&member->device) == NULL && !declare(member) ? DIAL_AGAIN : GO_ON;
 }

@@ -33,6 +33,7 @@ struct member {
     bool ineligible;  /* it has declined, and is asked again when it declares */
     int longest;      /* milliseconds: the next pause between two sessions is shorter */
     double back;      /* no session begins before this time, on the clock of clock_now */
+    double rest_ends; /* restSeconds after its last training, on the same clock */
     struct task task; /* the last one, with what is known about it: */
     struct work work;
     double deadline;  /* on the clock of clock_now */

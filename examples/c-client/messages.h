@@ -20,6 +20,7 @@ struct job {
     struct places down, up;
     double epochs, batch, rate;
     uint32_t max_participations; /* 0: unlimited */
+    double rest_seconds;
 };
 
 /* Round and attempt are in Task, WrapUp and Cancel alike. */

@@ -84,6 +84,9 @@ bool read_welcome(struct slice body, struct job *job) {
         case 30:
             noise = read_noise(field.bytes, job);
             break;
+        case 71:
+            job->rest_seconds = as_double(field.value);
+            break;
         default:
             break;
         }

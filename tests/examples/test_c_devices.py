@@ -1,0 +1,289 @@
+"""The client in C as a device of a pool, against a scripted server: when it connects, and what it keeps on disk."""
+
+from __future__ import annotations
+
+import asyncio
+import resource
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from manifests import job_manifest
+from process.harness import wait_for
+
+from umbel.conformance import participations, runner, scenario, suite
+from umbel.conformance.played_server import PlayedSession
+from umbel.conformance.scenario import Scenario
+from umbel.job import parse, resolve
+from umbel.wire import pki
+from umbel.wire import umbel_pb2 as pb
+
+from .fleet import pool_spec
+from .mixed import EXAMPLE, SANITIZERS, build
+
+pytestmark = [pytest.mark.process, pytest.mark.system]
+ROWS = f"0 {' '.join(['1'] * 64)}\n1 {' '.join(['9'] * 64)}\n" * 50
+QUIET_SECONDS = 2.0
+
+
+@pytest.fixture(scope="module")
+def program(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return build(tmp_path_factory.mktemp("c") / "source")
+
+
+class Bench:
+    """Runs the client as `umbel conformance` does. Its output goes through a pipe, which no file size limit affects."""
+
+    def __init__(self, program: Path, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.folder = folder
+        self.data, self.out, self.state, self.metered = (folder / name for name in ("data", "out", "state", "metered"))
+        self.data.write_text(ROWS)
+        self._program = program
+        self._monkeypatch = monkeypatch
+
+    async def play(self, script: suite.Play, *options: str) -> None:
+        self._monkeypatch.setitem(suite.CHECKS, "script", suite.Check(script, ""))
+        job = resolve(parse(job_manifest("c-client", pool_spec(updates=3, rounds=3, rest=86_400))))
+        command = [
+            *("bash", "-c", 'trap "" XFSZ; exec "$@" 2> >(cat)', "client", self._program),
+            *("--server", "{url}", "--server-name", "{name}", "--tls", "{tls}", "--data", self.data, "--out", self.out),
+            *("--state", self.state, "--power", self.folder, "--metered", self.metered, *options),
+        ]
+        candidate = runner.Candidate(list(map(str, command)), "https", 60.0, "device")
+        (result,) = [result async for result in runner.run(job, EXAMPLE, self.folder, candidate, ["script"])]
+        assert not result.fault
+
+    def offer_job(self, stage: Scenario, uid: str) -> None:
+        self._monkeypatch.setattr(scenario, "UID", uid)
+        self._monkeypatch.setattr(stage.server, "_uid", uid)
+
+    @property
+    def log(self) -> str:
+        return (self.folder / "script/output").read_text()
+
+    async def wait_for_log(self, text: str) -> None:
+        await asyncio.to_thread(wait_for, lambda: text in self.log, f"{text!r} in the log")
+
+
+@pytest.fixture
+def bench(program: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Bench:
+    return Bench(program, tmp_path, monkeypatch)
+
+
+async def join_bounded_job(stage: Scenario) -> tuple[PlayedSession, int]:
+    """Returns the session, and how many of its two participations the device has left."""
+    session = await stage.session()
+    hello = (await stage.message(session, "hello")).hello
+    return session, (await stage.welcome(session, hello, noise_json=participations.TERMS.text)).participations_left
+
+
+async def expect_to_leave_after_welcome(stage: Scenario) -> None:
+    with pytest.raises(scenario.ClientFault, match=r"ended the session instead of sending declare|process ended"):
+        await stage.join()
+
+
+async def finish_job(stage: Scenario, session: PlayedSession) -> None:
+    session.send(stage.finished())
+    await stage.message(session, "stored")
+
+
+async def exit_code(stage: Scenario) -> int:
+    return await asyncio.wait_for(stage.process.wait(), stage.patience)
+
+
+def limit_file_size(stage: Scenario, size: int) -> None:
+    """With 0, every write to a file fails, as on a full disk."""
+    resource.prlimit(stage.process.pid, resource.RLIMIT_FSIZE, (size, resource.RLIM_INFINITY))
+
+
+async def test_it_connects_only_while_it_is_eligible_and_has_data(bench: Bench) -> None:
+    bench.metered.touch()
+    bench.data.unlink()
+
+    async def script(stage: Scenario) -> None:
+        await bench.wait_for_log("not eligible: the connection is metered")
+        bench.metered.unlink()
+        await bench.wait_for_log("data: cannot be read; waiting without a connection")
+        assert stage.server.sessions.empty()
+        bench.data.write_text(ROWS)
+        session = await stage.join()
+        bench.metered.touch()
+        assert await stage.within(session.messages.get(), "the end of the session") is None
+        assert not await stage.happens(stage.server.sessions.get(), QUIET_SECONDS)
+        bench.metered.unlink()
+        await stage.round(await stage.join(), 1)
+
+    await bench.play(script)
+
+
+async def test_a_restart_does_not_end_its_rest(bench: Bench) -> None:
+    async def script(stage: Scenario) -> None:
+        (await stage.join()).refuse("COME_BACK", 86_400)
+        await bench.wait_for_log("back in")
+        await stage.restart()
+        await asyncio.to_thread(wait_for, lambda: bench.log.count("back in 86") == 2, "the rest to continue")
+        assert not await stage.happens(stage.server.sessions.get(), QUIET_SECONDS)
+
+    await bench.play(script)
+
+
+async def test_it_rests_if_it_leaves_before_its_round_has_closed(bench: Bench) -> None:
+    async def script(stage: Scenario) -> None:
+        await stage.round(await stage.join(), 1)
+        bench.metered.touch()
+        await bench.wait_for_log("back in 86")
+
+    await bench.play(script)
+
+
+async def test_a_task_that_a_new_session_repeats_is_counted_once(bench: Bench) -> None:
+    async def script(stage: Scenario) -> None:
+        for expected in (2, 1, 1):
+            session, left = await join_bounded_job(stage)
+            assert left == expected
+            stage.give(session, 1)
+            (await stage.update(session, 1)).answer.set_result(scenario.ACCEPTED)
+            session.end()
+
+    await bench.play(script)
+
+
+async def test_a_full_disk_loses_neither_the_count_nor_the_model(bench: Bench) -> None:
+    bench.out.write_bytes(b"the previous model")
+
+    async def script(stage: Scenario) -> None:
+        session, _ = await join_bounded_job(stage)
+        await stage.round(session, 1)
+        limit_file_size(stage, 0)
+        stage.give(session, 2)
+        assert (await stage.message(session, "decline")).decline.reason == pb.DECLINE_ERROR
+        session.send(stage.finished())
+        assert await asyncio.wait_for(session.messages.get(), stage.patience) is None  # no Stored
+        assert await exit_code(stage) == 2
+        assert bench.out.read_bytes() == b"the previous model"
+        await stage.restart()
+        session, left = await join_bounded_job(stage)
+        assert left == 1
+        await finish_job(stage, session)
+        assert bench.out.read_bytes() == bytes(2600)  # the initial model: 650 zeros in float32
+
+    await bench.play(script)
+
+
+async def test_it_follows_only_as_many_jobs_as_it_may(bench: Bench) -> None:
+    async def script(stage: Scenario) -> None:
+        session, _ = await join_bounded_job(stage)
+        await stage.round(session, 1)
+        await finish_job(stage, session)
+        for _ in range(2):
+            await expect_to_leave_after_welcome(stage)
+        assert bench.log.count("has finished the job; waiting for the next job") == 1
+        bench.offer_job(stage, "second")
+        session, left = await join_bounded_job(stage)
+        assert left == 2
+        await stage.round(session, 1)
+        await stage.restart()
+        bench.offer_job(stage, "third")  # the second job has not ended, but it counts
+        await expect_to_leave_after_welcome(stage)
+        assert await exit_code(stage) == 0
+
+    await bench.play(script, "--jobs", "2")
+
+
+async def test_without_jobs_another_job_gives_it_no_new_budget(bench: Bench) -> None:
+    async def script(stage: Scenario) -> None:
+        (await stage.join()).end()
+        bench.offer_job(stage, "second")
+        await expect_to_leave_after_welcome(stage)
+        assert await exit_code(stage) == 2
+
+    await bench.play(script)
+
+
+async def test_it_skips_a_job_with_other_tensors(bench: Bench) -> None:
+    async def script(stage: Scenario) -> None:
+        for _ in range(2):
+            session = await stage.greeted()
+            session.send(pb.ServerMessage(welcome=pb.Welcome(job="default/other", job_uid="other")))
+            assert await stage.within(session.messages.get(), "the end of the session") is None
+        await finish_job(stage, await stage.join())  # the skipped job has not used up --jobs 1
+        assert await exit_code(stage) == 0
+        assert bench.log.count("its model is not softmax regression") == 1
+
+    await bench.play(script, "--jobs", "1")
+
+
+def start_offline(program: Path, folder: Path, *options: str | Path) -> subprocess.Popen[str]:
+    """Starts a device without data, which therefore never connects. Its credentials are in ``folder/tls``."""
+    command = [program, "--server", "https://127.0.0.1:1", "--server-name", "x", "--tls", folder / "tls"]
+    files = ["--data", folder / "no-data", "--out", folder / "out", "--power", folder]
+    return subprocess.Popen([*command, *files, *options], stderr=subprocess.PIPE, text=True)
+
+
+def first_line(process: subprocess.Popen[str]) -> str:
+    with process:
+        assert process.stderr is not None
+        line = process.stderr.readline()
+        process.kill()
+    return line
+
+
+@pytest.fixture
+def authority(tmp_path: Path) -> pki.Authority:
+    made = pki.Authority.create(tmp_path / "ca")
+    made.issue(tmp_path / "tls", pki.pool_id("umbel.local", "phones"))
+    return made
+
+
+@pytest.mark.parametrize(
+    "damage",
+    [Path.unlink, lambda path: path.write_bytes(b""), lambda path: path.write_bytes(bytes(21) + path.read_bytes())],
+    ids=["deleted", "emptied", "changed"],
+)
+@pytest.mark.usefixtures("authority")
+def test_a_damaged_count_is_never_reset(program: Path, tmp_path: Path, damage: Callable[[Path], object]) -> None:
+    state = tmp_path / "state"
+    assert "waiting without a connection" in first_line(start_offline(program, tmp_path, "--state", state))
+    damage(state / "participations")
+    for _ in range(2):
+        with start_offline(program, tmp_path, "--state", state) as process:
+            assert "`participations` is missing or damaged" in process.communicate(timeout=60)[1]
+        assert process.returncode == 2
+
+
+@pytest.mark.usefixtures("authority")
+def test_two_clients_cannot_share_a_state(program: Path, tmp_path: Path) -> None:
+    with start_offline(program, tmp_path, "--state", tmp_path / "state") as first:
+        try:
+            assert first.stderr is not None
+            assert first.stderr.readline()
+            assert "another client" in first_line(start_offline(program, tmp_path, "--state", tmp_path / "state"))
+        finally:
+            first.kill()
+
+
+def test_an_expired_certificate_is_named(program: Path, tmp_path: Path, authority: pki.Authority) -> None:
+    authority.issue(tmp_path / "tls", pki.pool_id("umbel.local", "phones"), hours=-0.01)
+    assert "tls.crt: the pool's certificate has expired; " in first_line(start_offline(program, tmp_path))
+
+
+def test_a_wrong_jobs_option_is_named(program: Path, tmp_path: Path, authority: pki.Authority) -> None:
+    def error_of(jobs: str) -> str:
+        return first_line(start_offline(program, tmp_path, "--jobs", jobs))
+
+    for jobs in ("0", "-1", "2x", "", "4097"):
+        assert error_of(jobs) == "--jobs: has to be a number from 1 to 4096, or all\n"
+    assert error_of("all").startswith("--jobs: needs --state")
+    authority.issue(tmp_path / "tls", pki.silo_id("umbel.local", "hospital"))
+    assert error_of("2").startswith("--jobs: is only for a device of a pool")
+
+
+def test_its_pauses_grow_to_between_15_and_20_minutes(program: Path, tmp_path: Path) -> None:
+    objects = [path for path in program.parent.glob("*.o") if path.stem not in ("main", "waiting")]
+    source = Path(__file__).with_name("c") / "pauses.c"
+    command = ["cc", *SANITIZERS, "-I", program.parent, "-o", tmp_path / "pauses", source, *objects]
+    subprocess.run([*command, "-lcurl", "-lcrypto", "-lm"], check=True)
+    seconds = [int(line) / 1000 for line in subprocess.check_output([tmp_path / "pauses"]).split()]
+    assert sum(seconds[:6]) < 32  # it is back soon after a restart of the server
+    assert 15 * 60 < min(seconds[12:]) < max(seconds[12:]) < 20 * 60
