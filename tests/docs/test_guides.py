@@ -15,6 +15,7 @@ from safetensors.numpy import load_file
 from sklearn.metrics import precision_score, roc_auc_score
 
 import umbel as api
+from umbel.job import parse, resolve
 
 from .text import ROOT, blocks
 
@@ -105,7 +106,9 @@ def test_the_strategy_limits_each_step(tmp_path: Path) -> None:
 
 def test_the_job_of_a_pool(tmp_path: Path) -> None:
     shutil.copytree(SYNTHETIC, tmp_path, dirs_exist_ok=True)
-    manifest = yaml.safe_load(first("yaml", "hub/devices.md"))
+    pieces = [yaml.safe_load(block.text) for block in blocks("yaml") if block.page == ROOT / "docs/hub/devices.md"]
+    _service, manifest, next_job = pieces
+    resolve(parse(manifest | {"spec": manifest["spec"] | next_job["spec"]}))
     manifest["spec"]["app"]["config"] = yaml.safe_load((SYNTHETIC / "job.yaml").read_text())["spec"]["app"]["config"]
     (tmp_path / "job.yaml").write_text(yaml.safe_dump(manifest))
     assert "Complete: 2 rounds" in umbel("simulate", tmp_path, "--cohort", 300, "--rounds", 2, "-o", tmp_path / "run")
