@@ -107,7 +107,10 @@ static void work_on(struct member *member, const struct task *task) {
 
 /* Records the end of the job. Returns the exit status, or BACK_OFF to wait for the next job. */
 static int close_job(struct member *member, int status) {
-    if (!state_finish(&member->state, member->job.uid)) {
+    /* A job that has given this device neither a task nor a model does not use up one of its jobs. */
+    const bool counts = status == COMPLETE || state_has_job(&member->state, member->job.uid);
+    member->ended = true;
+    if (counts && !state_finish(&member->state, member->job.uid)) {
         fprintf(stderr, "%s: the end of the job cannot be recorded; check the free space\n", member->state.folder);
         return MISCONFIGURED;
     }
@@ -155,7 +158,7 @@ static int join(struct member *member, struct slice welcome) {
     const bool suitable = read_welcome(welcome, job) && (job->max_participations == 0 || state->folder != NULL);
     const bool same = strcmp(member->joined, job->uid) == 0;
     if (member->job_limit > 0) {
-        if (state_has_finished(state, job->uid)) {
+        if ((same && member->ended) || state_has_finished(state, job->uid)) {
             return skip_job(member, "this device has finished the job");
         }
         if (!state_has_job(state, job->uid) && state->jobs >= member->job_limit) {
@@ -172,6 +175,7 @@ static int join(struct member *member, struct slice welcome) {
         return MISCONFIGURED;
     }
     memcpy(member->joined, job->uid, TEXT);
+    member->ended = false;
     member->trained = member->trained && same;
     member->counted = member->counted && same;
     member->longest = FIRST_PAUSE;

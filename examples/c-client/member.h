@@ -22,6 +22,7 @@ struct member {
     size_t job_limit;        /* the number of successive jobs, which needs a state; 0: exit when the job has ended */
     bool in_pool;
     char joined[TEXT];       /* uid of the last job that this process has joined */
+    bool ended;              /* that job has ended */
     char skipped[TEXT];      /* uid of the last job that it has not joined */
     char logged[TEXT];       /* the last cause of an outage that it has logged */
     /* The body of an upload. The model is trained where its data lie, and becomes the update there. */

@@ -199,13 +199,12 @@ def run_two_jobs(fleet: Fleet, start_job: StartJob, store: str) -> None:
 
 def _run_job(fleet: Fleet, start_job: StartJob, spec: dict[str, Any]) -> dict[str, np.ndarray]:
     """Returns the final model once every device has it. Each of the first two shifts trains one round."""
-    earlier_rests = [device.rest_seconds() for device in fleet.devices]
+    earlier_rests = [device.log.count("back in") for device in fleet.devices]
     fleet.make_eligible(SHIFTS[0])
     with start_job(spec) as job:
         wait_for(lambda: job.committed_rounds() == 1, "round 1", PATIENCE)
-        fleet.wait_for_each(
-            SHIFTS[0], lambda device: REST_SECONDS < device.rest_seconds() != earlier_rests[device.number], "to rest"
-        )
+        fleet.wait_for_each(SHIFTS[0], lambda d: d.log.count("back in") > earlier_rests[d.number], "to rest")
+        fleet.wait_for_each(SHIFTS[0], lambda device: device.rest_seconds() > REST_SECONDS, "to store their rest")
         for number in OFFLINE:
             fleet.devices[number].process.send_signal(signal.SIGSTOP)
         fleet.make_eligible(SHIFTS[1])

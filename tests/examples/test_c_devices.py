@@ -191,6 +191,17 @@ async def test_it_follows_only_as_many_jobs_as_it_may(bench: Bench) -> None:
     await bench.play(script, "--jobs", "2")
 
 
+async def test_a_job_that_fails_without_a_task_is_not_counted(bench: Bench) -> None:
+    async def script(stage: Scenario) -> None:
+        (await stage.join()).send(pb.ServerMessage(finished=pb.Finished(outcome="Failed")))
+        await expect_to_leave_after_welcome(stage)
+        bench.offer_job(stage, "second")
+        await finish_job(stage, await stage.join())
+        assert await exit_code(stage) == 0
+
+    await bench.play(script, "--jobs", "1")
+
+
 async def test_without_jobs_another_job_gives_it_no_new_budget(bench: Bench) -> None:
     async def script(stage: Scenario) -> None:
         (await stage.join()).end()
