@@ -32,6 +32,8 @@ MAY_ASK_FOR_MASKS = {
     "client/work/task_transfers.py": "sends an update's masked bytes in place of the plain ones",
     "rounds/state.py": "the round engine is told whether a sum has to be unmasked",
     "rounds/transitions.py": "the round engine waits for the unmasking",
+    "rounds/queued_silos.py": "masks need the silos connected at the same time, so no round is held",
+    "rounds/view.py": "says so while silos are queued",
     "rounds/evaluation_attempt.py": "tracks the silos of an evaluation's secure sum",
     "rounds/judging.py": "explains why an evaluation's secure sum has failed",
     "core/withheld_metrics.py": "explains that a quorum's possible dropouts raise the threshold",

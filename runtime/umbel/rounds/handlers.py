@@ -142,7 +142,7 @@ def _on_pause_asked(state: State, event: ev.PauseAsked) -> None:
     """A client that gets no answer stays. Its task may be on its way."""
     if state.membership.session_number(event.silo) == event.session and queued_silos.may_pause(state, event.silo):
         state.end_session(event.silo, event.session)
-        state.membership.queues.paused.add(event.silo)
+        state.membership.queues.note_pause(event.silo)
         state.actions.append(do.EndSession(event.silo, event.session, "PAUSED"))
 
 

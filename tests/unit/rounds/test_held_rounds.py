@@ -537,6 +537,22 @@ def test_a_job_advances_when_all_silos_are_paused() -> None:
     assert len(of(play.join_all(), do.SendTask)) == 3
 
 
+@pytest.mark.parametrize("report_ends", ["before the pause", "after the pause"])
+def test_a_late_report_does_not_make_a_paused_silo_queued(report_ends: str) -> None:
+    play = centers()
+    play.join_all()
+    play.tell(ev.QueuedChanged(frozenset({"s0"})))
+    play.update("s0")
+    if report_ends == "before the pause":
+        play.tell(ev.QueuedChanged(frozenset()))
+    assert pause(play, "s0")
+    assert play.engine.view(play.now).queued == 0
+    play.tell(ev.QueuedChanged(frozenset()))
+    assert play.engine.view(play.now).queued == 0
+    play.tell(ev.QueuedChanged(frozenset({"s0"})))
+    assert play.engine.view(play.now).queued == 1, "its next start"
+
+
 def test_a_silo_with_a_task_does_not_pause() -> None:
     play = centers()
     play.join_all()

@@ -26,7 +26,7 @@ def with_queue_reason(view: JobView, silo: SiloStatus, row: dict[str, str], *, i
 def conditions(view: JobView, rows: Iterable[Object]) -> Iterator[Condition]:
     """Yields FinalModelMissed once the handover is over.
 
-    A silo is named only after its agent has seen the job's end. Until then its last report may be outdated, as when
+    A silo is named only after its agent has given up on the model. Until then its last report may be outdated, as when
     the client has left the queue and finished the job between two of the agent's polls.
     """
     if view.stage.server_runs:
@@ -36,7 +36,7 @@ def conditions(view: JobView, rows: Iterable[Object]) -> Iterator[Condition]:
         for silo, row in zip(view.silos, rows, strict=True)
         if _took_part_in_complete_job(view, row)
         and row.get("reason") in reasons.QUEUED
-        and silo.reason not in (*reasons.QUEUED, *reasons.REQUEUING, *reasons.LAUNCHING, "Running")
+        and (silo.missed_model or not silo.present or silo.reason == reasons.NO_REPORT)  # the client may be deleted
     ]
     if missed:
         message = (

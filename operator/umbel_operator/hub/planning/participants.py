@@ -31,6 +31,7 @@ class SiloStatus:
         lacks: The resources for which the client waits, or None if the agent cannot tell.
         failure: The failure that the agent reports.
         has_model: Whether the silo has stored the final model.
+        missed_model: Whether the silo's agent has given up waiting for the final model.
         has_earlier_deadline: Whether the silo has yet to allow the job's longer activeDeadlineSeconds.
         pause: The ID of the client's pause, until the client runs again.
     """
@@ -46,6 +47,7 @@ class SiloStatus:
     has_model: bool = False
     has_earlier_deadline: bool = False
     pause: str = ""
+    missed_model: bool = False
 
     def __str__(self) -> str:
         return f"{self.participant.name}: {self.reason}" + (f" ({self.message})" if self.message else "")
@@ -159,6 +161,7 @@ def _silo_status(
         lacks=lacks if known else None,
         failure=Failure.read(report.get("failure")),
         has_model="finalModel" in report,
+        missed_model=find(_conditions(client), "Finished").get("reason") == "NoModel",
         has_earlier_deadline=accepted.get("reason") == EARLIER_DEADLINE,
         pause=pause,
     )

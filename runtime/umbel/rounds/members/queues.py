@@ -27,6 +27,7 @@ class Queues:
         self._requeuing: frozenset[str] = frozenset()
         self._queued_until: dict[str, float] = {}
         self._crashed: set[str] = set()
+        self._outdated: set[str] = set()  # the silos that have paused since their report began
 
     def __bool__(self) -> bool:
         """Whether any silo may be queued or paused. Jobs without such silos skip all rules about them."""
@@ -48,14 +49,22 @@ class Queues:
                 self._crashed |= {silo for silo in event.silos if silo not in connected}
         reported = self._in_queue | self._requeuing
         self._queued_until |= dict.fromkeys(reported - before, math.inf)
-        for silo in before - reported:
+        for silo in before - reported - self._outdated:
             # A report that began during a session is kept, because that connection may be dead.
             if silo in self._queued_until or silo not in connected:
                 self._queued_until[silo] = loaded_at
+        self._outdated &= reported
 
     def expect_report(self, silo: str, until: float) -> None:
         """Counts a silo as queued whose client has said so itself. Its agent may take minutes to notice."""
         self._queued_until[silo] = max(until, self._queued_until.get(silo, until))
+
+    def note_pause(self, silo: str) -> None:
+        """A client that pauses has been running, so any report of its queue has only arrived late."""
+        self.paused.add(silo)
+        self._queued_until.pop(silo, None)
+        if self._is_reported(silo):
+            self._outdated.add(silo)
 
     def note_crash(self, silo: str) -> None:
         self._crashed.add(silo)
@@ -68,8 +77,10 @@ class Queues:
 
     def is_queued(self, silo: str, now: float) -> bool:
         """Whether a silo counts as queued, provided that it is not connected."""
-        is_reported = silo in self._in_queue or silo in self._requeuing
-        return silo not in self._crashed and (is_reported or now < self._queued_until.get(silo, -math.inf))
+        return silo not in self._crashed and (self._is_reported(silo) or now < self._queued_until.get(silo, -math.inf))
+
+    def _is_reported(self, silo: str) -> bool:
+        return (silo in self._in_queue or silo in self._requeuing) and silo not in self._outdated
 
     def list_queued(self, connected: Container[str], now: float) -> set[str]:
         candidates = self._queued_until.keys() | self._in_queue | self._requeuing

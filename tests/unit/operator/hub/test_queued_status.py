@@ -165,6 +165,10 @@ def test_a_queued_silo_that_misses_the_final_model_is_named() -> None:
     assert not world.has("FinalModelMissed"), "the server still hands out the model"
     world.ends()
     world.settle()
+    assert not world.has("FinalModelMissed"), "the client may have stored it since its agent's last poll"
+    conditions = client_of(world, SILOS[0])["status"]["conditions"]
+    conditions[2:] = [{"type": "Finished", "status": "False", "reason": "NoModel"}]
+    world.settle(agents=False)
     assert world.said("FinalModelMissed") == ("True", "StillQueued")
     named = f"silo     the final model did not reach {SILOS[0]}, where the client was still queued"
     assert any(line.startswith(named) for line in job_screen.lines(world.obj))
