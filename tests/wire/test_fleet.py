@@ -12,8 +12,8 @@ from umbel.wire import pki
 from umbel.wire import umbel_pb2 as pb
 
 from .deployment import PATIENCE, Deployment, deployed, eventually, manifest
+from .operator_calls import OPERATOR, call
 from .speaking import Member, dial, update_of, upload_frames
-from .test_staying import OPERATOR, call
 
 DAY = 86_400
 

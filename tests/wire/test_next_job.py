@@ -18,7 +18,7 @@ from umbel.wire.registry import transport_for
 from umbel.wire.transport import TransportError
 
 from .deployment import JOB, NAMESPACE, PATIENCE, SERVER_NAME, Deployment, deployed
-from .test_pools import NAME, fleet, job
+from .pool_job import NAME, fleet, job
 
 
 async def ask(server: Deployment, pool: str, *features: str) -> pb.ServerMessage:

@@ -14,32 +14,12 @@ import numpy as np
 import pytest
 from safetensors.numpy import load_file
 
-from umbel.wire import pki
 from umbel.wire.credentials import Credentials
 from umbel.wire.transport import TransportError
 
-from .deployment import APP, PATIENCE, SERVER_NAME, Deployment, deployed, manifest
+from .deployment import APP, PATIENCE, SERVER_NAME, Deployment, deployed
 from .first_answers import first_answer
-
-NAME = "a1b2c3d4e5f60718"
-ROUNDS = {"total": 2, "updates": 3, "quorum": 3, "gatherSeconds": 60, "timeoutSeconds": 60}
-
-
-def job(scheme: str, **pool: Any) -> dict[str, Any]:
-    made = manifest(
-        [],
-        app={"client": "counting:app"},
-        rounds=ROUNDS,
-        privacy={"minCohort": 3, "allowSmallCohort": True},
-        pool={"name": "phones", **pool},
-        evaluation={"everyRounds": 1},
-    )
-    del made["spec"]["silos"]
-    return made
-
-
-def fleet(server: Deployment, pool: str) -> Credentials:
-    return server.authority.issue(server.folder / pool, pki.pool_id("umbel.local", pool))
+from .pool_job import NAME, ROUNDS, fleet, job
 
 
 async def final_refusal(server: Deployment, credentials: Credentials) -> str:

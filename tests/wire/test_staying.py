@@ -4,28 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
-from typing import Any
-
-import aiohttp
 
 from umbel.common import exit_codes
-from umbel.wire import pki, tls
+from umbel.wire import tls
 from umbel_operator.hub.admin import Admin
 
 from .cohort import SILOS
-from .deployment import JOB, NAMESPACE, PATIENCE, SERVER_NAME, Deployment, deployed, manifest
-
-OPERATOR = pki.operator_id("umbel.local")
-
-
-async def call(server: Deployment, method: str, path: str) -> Any:
-    """Calls the admin port as an operator of 0.7.0 does."""
-    context = tls.client_context(server.authority.issue(server.folder / "earlier", OPERATOR))
-    async with (
-        aiohttp.ClientSession(raise_for_status=True) as http,
-        http.request(method, server.endpoints["admin"] + path, ssl=context, server_hostname=SERVER_NAME) as answer,
-    ):
-        return await answer.json(content_type=None)
+from .deployment import JOB, NAMESPACE, PATIENCE, deployed, manifest
+from .operator_calls import OPERATOR, call
 
 
 async def test_it_stays_until_the_operator_stops_it(tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ from umbel.tensors.frozen import digest
 SAMPLE_VALUES = 1024  # roughly, of each tensor
 
 
-class Probe(NamedTuple):
+class WeightSample(NamedTuple):
     """What a framework can tell about a tensor without a pass over its values.
 
     Attributes:
@@ -39,14 +39,14 @@ class FrozenCheck:
 
     Args:
         digests: Those of the weights' full values, by name.
-        probe: Yields a `Probe` for each of the given names.
+        probe: Yields a `WeightSample` for each of the given names.
         read: Yields the full values for each of the given names.
     """
 
     def __init__(
         self,
         digests: Mapping[str, str],
-        probe: Callable[[Collection[str]], Iterable[tuple[str, Probe]]],
+        probe: Callable[[Collection[str]], Iterable[tuple[str, WeightSample]]],
         read: Callable[[Collection[str]], Iterable[tuple[str, Any]]],
     ) -> None:
         self._digests = digests
@@ -70,5 +70,5 @@ class FrozenCheck:
         self._fingerprints |= suspects
 
 
-def _fingerprint(probe: Probe) -> tuple[str, int]:
+def _fingerprint(probe: WeightSample) -> tuple[str, int]:
     return digest(probe.sample), probe.writes

@@ -12,7 +12,7 @@ from umbel.frameworks.torch.loss_weights import compare_with_checkpoint, find_lo
 from umbel.frameworks.torch.optimizer_steps import OptimizerSteps
 from umbel.frameworks.torch.tensors import as_received, as_sent, group_tied_names, refuse_sharded, unwrapped_state_dict
 from umbel.script.errors import FrozenChanged, ScriptError
-from umbel.script.frozen_check import Probe, sample_index
+from umbel.script.frozen_check import WeightSample, sample_index
 from umbel.script.messages import ModelDescription, ScriptTask
 from umbel.script.weights import Named, Weights
 from umbel.sdk.context import Context, call_of
@@ -91,13 +91,13 @@ class TorchWeights(Weights):
         tensors = self._find_tensors()
         return ((name, as_sent(self._received.get(name, tensors[name]))) for name in names)
 
-    def _probe(self, names: Collection[str]) -> Iterator[tuple[str, Probe]]:
+    def _probe(self, names: Collection[str]) -> Iterator[tuple[str, WeightSample]]:
         tensors = self._find_tensors()
         for name in names:
             tensor = tensors[name]
             # Autograd's counter has no public name. It misses writes through `.data`, and inference tensors lack it.
             writes = 0 if tensor.is_inference() else tensor._version
-            yield name, Probe(as_sent(tensor.detach()[sample_index(tensor.shape)]), tensor.requires_grad, writes)
+            yield name, WeightSample(as_sent(tensor.detach()[sample_index(tensor.shape)]), tensor.requires_grad, writes)
 
     def _set(self, arrays: Named) -> None:
         tensors = self._find_tensors()

@@ -12,7 +12,7 @@ import numpy as np
 import xxhash
 
 from umbel.script.errors import ScriptError
-from umbel.script.frozen_check import FrozenCheck, Probe
+from umbel.script.frozen_check import FrozenCheck, WeightSample
 from umbel.script.messages import ModelDescription, ScriptTask
 from umbel.sdk.reported_metrics import Remark
 from umbel.tensors import frozen
@@ -45,7 +45,7 @@ class Weights(ABC):
     @abstractmethod
     def _set(self, arrays: Named) -> None: ...
 
-    def _probe(self, names: Collection[str]) -> Iterable[tuple[str, Probe]]:
+    def _probe(self, names: Collection[str]) -> Iterable[tuple[str, WeightSample]]:
         """Only a framework that has frozen weights needs this."""
         raise NotImplementedError
 

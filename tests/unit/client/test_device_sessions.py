@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import Callable
 from pathlib import Path
 
 import numpy as np
@@ -26,21 +25,16 @@ from umbel.wire import pki
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.transport import TransportError
 
+from .eligibility_rules import WHY, Rules, Working
 from .fakes import EAGER, Adding, FakeServer, in_a_thread, member
-from .test_eligibility import WHY, Rules, Working
+from .polling import TICK, until
 
-TICK = 0.002
 DAY = 86_400
 
 
 @pytest.fixture
 def server() -> FakeServer:
     return FakeServer({"w": np.zeros(3, np.float32)})
-
-
-async def until(condition: Callable[[], object]) -> None:
-    while not condition():  # noqa: ASYNC110 - the client offers no event
-        await asyncio.sleep(TICK)
 
 
 async def let_check(rules: Rules) -> None:

@@ -29,7 +29,7 @@ from umbel.wire import umbel_pb2 as pb
 from umbel.wire.transport import TransportError
 
 from .fakes import Adding, FakeServer, FakeSession, in_a_thread
-from .test_device_sessions import TICK, until
+from .polling import TICK, until
 
 
 class OneTensor(Adding):

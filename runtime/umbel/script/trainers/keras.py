@@ -23,7 +23,7 @@ from umbel.frameworks.keras.counts import without_counts
 from umbel.frameworks.keras.frozen import find_frozen_ids
 from umbel.frameworks.keras.names import weights_by_name
 from umbel.script.errors import ScriptError
-from umbel.script.frozen_check import Probe, sample_index
+from umbel.script.frozen_check import WeightSample, sample_index
 from umbel.script.messages import ModelDescription
 from umbel.script.trainers.run import TrainerRun
 from umbel.script.weights import Named, Weights
@@ -257,12 +257,12 @@ class KerasWeights(Weights):
         self._sync_variables()
         return ((name, _to_numpy(self._variables[name])) for name in names)
 
-    def _probe(self, names: Collection[str]) -> Iterator[tuple[str, Probe]]:
+    def _probe(self, names: Collection[str]) -> Iterator[tuple[str, WeightSample]]:
         self._sync_variables()
         for name in names:
             variable = self._variables[name]
             sample = keras.ops.cast(variable[sample_index(variable.shape)], "float32")
-            yield name, Probe(keras.ops.convert_to_numpy(sample), variable.trainable)
+            yield name, WeightSample(keras.ops.convert_to_numpy(sample), variable.trainable)
 
     def _set(self, arrays: Named) -> None:
         self._sync_variables()

@@ -15,7 +15,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from unit.operator.agent.bench import SLURM, Queue
 from unit.operator.agent.silo import KEY, client, site_file
-from unit.operator.agent.test_slurm_jobs import request
+from unit.operator.agent.slurm_request import request
 
 from umbel_operator.agent.backends.local.actions import record_start
 from umbel_operator.agent.backends.slurm import backend as slurm_backend

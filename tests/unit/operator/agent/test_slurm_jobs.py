@@ -12,14 +12,11 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from unit.operator.agent.bench import FINAL, SLURM, Crash, Queue
-from unit.operator.agent.silo import client, site_file
+from unit.operator.agent.bench import FINAL, Crash, Queue
+from unit.operator.agent.silo import client
+from unit.operator.agent.slurm_request import FOLDER, request
 
-from umbel_operator.agent.backends.slurm.job import SlurmJob
 from umbel_operator.agent.backends.slurm.jobs import job_name
-from umbel_operator.agent.values.federatedclient import ServerAddress
-
-FOLDER = Path("/shared/umbel/clients/digits-1")
 
 
 @pytest.fixture
@@ -27,14 +24,6 @@ def queue(tmp_path: Path) -> Queue:
     queue = Queue(tmp_path)
     queue.begin()
     return queue
-
-
-def request(resources: dict[str, Any] | None = None, data: str = "/shared/it's data", **slurm: Any) -> SlurmJob:
-    site = site_file(datasets={"named": {"path": data}}, slurm={**SLURM, **slurm})
-    asked = client(resources=resources or {})
-    assert site.slurm is not None
-    server = ServerAddress("grpcs://203.0.113.9:30443", "digits.default.umbel.internal")
-    return SlurmJob(asked, site, site.slurm, server, FOLDER, {"PATH": "/bin", "SECRET": "x"})
 
 
 def last_line(script: str) -> list[str]:

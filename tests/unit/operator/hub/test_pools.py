@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from unit.operator.hub.test_terms_and_continuing import Later
+from unit.operator.hub.continuing_job import Later
 from unit.operator.hub.world import NOW, World, federated_job, started
 
 from umbel_operator.cli.results import job_screen

@@ -7,18 +7,17 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
+from unit.operator.hub.continuing_job import Later
 
 from umbel.manifest import strategies
 from umbel.privacy.terms import JobTerms
 from umbel_operator.agent.decisions.terms import contradictions
 from umbel_operator.agent.values import federatedclient
-from umbel_operator.hub.observed import Observed
 
 from . import world as hub
-from .world import NOW, SILOS, World, federated_job, started
+from .world import SILOS, World, started
 
 ANALYSIS = {"app": {"config": {}}, "rounds": None, "analysis": {"columns": {"age": {}}, "steps": [{"describe": {}}]}}
-FAILED = {"type": "Failed", "status": "True", "reason": "DeadlineExceeded", "lastTransitionTime": hub.timestamp(NOW)}
 
 
 def test_all_silos_get_the_same_terms_and_the_status_says_who_vouches() -> None:
@@ -90,22 +89,6 @@ def test_a_running_job_keeps_the_defaults_with_which_it_started(monkeypatch: pyt
     assert world.one("ConfigMap")["data"] == manifest
     for job, default in ((world, 4), (started(**settings), 0)):
         assert {json.loads(it["spec"]["terms"])["parameters"][cap] for it in job.clients.values()} == {default}
-
-
-class Later(World):
-    def __init__(self, **spec: Any) -> None:
-        super().__init__(**{"continueFrom": "before", **spec})
-        self.earlier: Any = {**federated_job(), "status": {"conditions": [FAILED], "round": {"number": 2}}}
-        self.earlier["metadata"].update(name="before", uid="12345678-9")
-        self.volume = True
-
-    def observed(self) -> Observed:
-        return replace(super().observed(), earlier_job=self.earlier, earlier_volume=self.volume)
-
-    @property
-    def claims(self) -> list[str]:
-        volumes = self.one("StatefulSet")["spec"]["template"]["spec"]["volumes"]
-        return [it["persistentVolumeClaim"]["claimName"] for it in volumes if "persistentVolumeClaim" in it]
 
 
 def test_a_job_waits_for_the_end_of_the_one_that_it_continues() -> None:
