@@ -212,11 +212,11 @@ def _check_round_added(run: RunDirectory, job: FederatedJob, result: RunResult, 
     Raises:
         CliError: The run has ended again without a new round.
     """
-    from umbel.runner.extending import LONGER, take_back
+    from umbel.runner.extending import LONGER, read_committed_round, take_back
 
-    if result.outcome in job_states.ENDED and result.status and result.status.round == earlier["committed"]:
+    if result.outcome != job_states.STOPPED and read_committed_round(run) == earlier["committed"]:
         take_back(run, job, earlier)
-        why = result.reason if result.outcome == job_states.FAILED else f"the scripts have ended; {LONGER}"
+        why = f"the scripts have ended; {LONGER}" if result.outcome == job_states.COMPLETE else result.reason
         raise CliError(f"--rounds: no round was added, and {short(run.path)} stays Complete: {why}")
 
 

@@ -85,6 +85,12 @@ def _stored_state(run: RunDirectory) -> dict[str, Any]:
     return loaded.state if loaded else {}
 
 
+def read_committed_round(run: RunDirectory) -> int:
+    """Returns the round of the run's checkpoint. A status has it only if the server itself has ended the job."""
+    state = _stored_state(run)
+    return SavedState.from_json(state["engine"]).committed if state else 0
+
+
 def take_back(run: RunDirectory, job: FederatedJob, earlier: dict[str, Any]) -> None:
     """Gives a run that has gained no round its ``earlier`` end again."""
     with _checkpoints(run, job) as store:
