@@ -88,9 +88,21 @@ def test_a_frozen_weight_that_changes_is_an_error(
 
 
 @pytest.mark.frameworks
-def test_a_hidden_change_is_found_after_a_break(study: Study) -> None:
+@pytest.mark.parametrize("then", ["", "new-head", "casts", "closes"])
+def test_a_hidden_change_is_found_after_a_break(study: Study, then: str) -> None:
     with pytest.raises(FrozenChanged, match=r"'backbone\.1\.weight' has changed"):
-        EndingSilo().play_to_end(study, "local hides-one breaks")
+        EndingSilo().play_to_end(study, f"local hides-one breaks {then}")
+
+
+@pytest.mark.frameworks
+@pytest.mark.parametrize("features", ["frozen full-eval", "frozen full-eval local"])
+def test_a_test_silo_may_evaluate_in_half_precision(study: Study, features: str) -> None:
+    (trains := PlayedSilo(total=1)).play(study, "transformers", features)
+    tests = PlayedSilo(total=1, kind="evaluate")
+    tests.model = trains.model
+    with mock.patch.object(script, "_role", "Evaluate"):
+        tests.play(study, "transformers", features)
+    assert tests.losses == pytest.approx(trains.losses, rel=0.01)
 
 
 @pytest.mark.frameworks
@@ -101,6 +113,8 @@ def test_a_hidden_change_is_found_after_a_break(study: Study) -> None:
         ("trainable", set()),
         ("decays afterward", {"unsent frozen"}),
         ("unfreezes afterward breaks", {"unsent frozen"}),
+        ("breaks casts", {"unsent frozen"}),
+        ("breaks new-head", set()),
     ],
 )
 def test_what_leaves_the_jobs_model_correct_is_accepted(study: Study, features: str, remarks: set[str]) -> None:

@@ -19,6 +19,7 @@ from safetensors.numpy import load_file, save_file
 from unit.server.stopped_clock import StoppedClock
 
 import umbel
+from umbel.client.storage import checkpoints
 from umbel.common.continuing import JOB_VARIABLE, STATE_VARIABLE
 from umbel.common.trial_messages import MODEL, TrialRequest
 from umbel.core.coordinator import Coordinator
@@ -26,8 +27,10 @@ from umbel.core.global_model import GlobalModel
 from umbel.job import load, resolve
 from umbel.runner.planning.estimate import model_size
 from umbel.sdk.model_file import ModelFile
+from umbel.server.initial_model import InitialModelError, LoadedModel, initial_model
 from umbel.server.starting_state import starting_state
 from umbel.server.storage.checkpoint_store import CheckpointError, CheckpointStore
+from umbel.tensors.frozen import digest
 
 from .study import SMALL, Study
 
@@ -150,17 +153,42 @@ def test_a_changed_backbone_fails_the_job(study: Study, features: str, capsys: p
     assert "'backbone.1.weight' has changed, but send_frozen=False" in read_console(capsys)
 
 
+def test_a_job_with_a_changed_backbone_fails_again_when_it_is_resumed(study: Study) -> None:
+    run = study.run(SCRIPT, "{data}", "local", "hides-one", rounds={"total": 3})
+    assert run.outcome == "Failed"
+    with contextlib.chdir(study.folder):
+        said = command("run", "--resume", run.path, fails=True)
+    assert "before this client's restart" in " ".join(said.split())
+
+
+def test_a_final_error_holds_only_in_its_job(tmp_path: Path) -> None:
+    checkpoints.note_final_error(tmp_path, "first", "it has changed")
+    assert checkpoints.read_final_error(tmp_path, "first") == "it has changed"
+    assert checkpoints.read_final_error(tmp_path, "second") == ""
+
+
 @pytest.mark.parametrize(
     ("began_with", "fault"),
-    [(False, "a job that has begun cannot change"), (True, "pass send_frozen=False if the job")],
+    [(False, "a job that has begun cannot change"), (True, "write that with `umbel export`")],
 )
 def test_a_resumed_job_cannot_change_the_argument(study: Study, began_with: bool, fault: str) -> None:
     run = study.run(SCRIPT, "{data}", *["local"] * began_with, rounds={"total": 1})
+    record = (run.path / "model.record.json").read_bytes()
     study.mark("silo-1", "opposite")
     with contextlib.chdir(study.folder):
         said = command("run", "--resume", run.path, "--rounds", "3", fails=True)
     assert fault in " ".join(said.split())
     assert len(read_history(run)) == 1
+    assert json.loads((run.path / "run.json").read_text())["outcome"] == "Complete"
+    assert (run.path / "model.record.json").read_bytes() == record
+
+
+def test_a_resumed_job_does_not_repeat_the_notice(study: Study, capsys: pytest.CaptureFixture[str]) -> None:
+    run = study.run(SCRIPT, "{data}", rounds={"total": 1})
+    assert NOTICE in read_console(capsys)
+    with contextlib.chdir(study.folder):
+        said = command("run", "--resume", run.path, "--rounds", "2")
+    assert NOTICE not in " ".join(said.split())
 
 
 def test_an_initial_file_cannot_replace_the_backbone(study: Study) -> None:
@@ -169,6 +197,29 @@ def test_an_initial_file_cannot_replace_the_backbone(study: Study) -> None:
     model = {"initial": {"from": "Checkpoint", "uri": "other.safetensors"}}
     said = command("run", study.manifest(SCRIPT, "{data}", "local", model=model), "--dry-run", fails=True)
     assert "would replace the frozen weight 'backbone.0.bias', which send_frozen=False" in " ".join(said.split())
+
+
+async def load_initial(study: Study, tensors: dict[str, np.ndarray], **metadata: str) -> LoadedModel:
+    """Starts from a file that names its buffers, as the model of an earlier job does."""
+    save_file(tensors, study.folder / "earlier.safetensors", {"buffers": "[]", **metadata})
+    model = {"initial": {"from": "Checkpoint", "uri": "earlier.safetensors"}}
+    job = resolve(load(study.manifest(SCRIPT, "{data}", "local", model=model)))
+    return await initial_model(job, [str(study.folder)], [study.folder])
+
+
+async def test_an_initial_file_may_have_the_scripts_backbone(study: Study) -> None:
+    tensors = study.alone(SCRIPT, "{data}")
+    model = await load_initial(study, tensors)
+    assert model.frozen.keys() == BACKBONE
+    assert model.arrays.keys() == tensors.keys() - BACKBONE
+    np.testing.assert_array_equal(model.arrays["head.weight"], tensors["head.weight"])
+
+
+async def test_an_initial_head_must_be_that_of_the_scripts_backbone(study: Study) -> None:
+    tensors = study.alone(SCRIPT, "{data}", "other-backbone")
+    digests = {name: digest(tensors.pop(name)) for name in BACKBONE}
+    with pytest.raises(InitialModelError, match=r"spec\.model\.initial.* other values of the frozen weight 'backbone"):
+        await load_initial(study, tensors, frozen=json.dumps(digests))
 
 
 def test_a_simulation_with_a_private_frozen_weight(study: Study) -> None:

@@ -74,8 +74,8 @@ FAILED = {
     ),
     MODEL: Cause(
         "the script's model in {} is not the job's initial model",
-        "the job's author has to make the same model from every dataset and from spec.app.sample, and write a file of "
-        "`umbel initial` again",
+        "the job's author has to make the same model from every dataset and from spec.app.sample; the silo's log says "
+        "what differs",
     ),
 }
 NOT_FINITE = Cause(  # a failure of the code, with the exception NotFiniteError

@@ -59,14 +59,14 @@ class FrozenCheck:
         suspects = {}
         for name, found in self._probe(names):
             if found.is_trainable:
-                raise FrozenChanged(name, "has been unfrozen")
+                raise FrozenChanged(name, has_other_values=False)
             fingerprint = _fingerprint(found)
             if all_values or fingerprint != self._fingerprints[name]:
                 suspects[name] = fingerprint
         # A write may have stored the same values again, as `load_state_dict` does.
         for name, array in self._read(suspects):
             if digest(array) != self._digests[name]:
-                raise FrozenChanged(name, "has changed")
+                raise FrozenChanged(name, has_other_values=True)
         self._fingerprints |= suspects
 
 

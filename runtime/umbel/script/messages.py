@@ -207,6 +207,7 @@ class EndedBadly(NamedTuple):
     Attributes:
         misuse: Whether Umbel has refused something that the script does, regardless of its data.
         is_final: Whether a restart would only hide the error, since rounds that are committed may have had it too.
+        spoils_model: Whether the job's model may be wrong already, so that not even a corrected script can go on.
     """
 
     text: str
@@ -215,6 +216,7 @@ class EndedBadly(NamedTuple):
     exception: str
     after_loop: bool = False
     is_final: bool = False
+    spoils_model: bool = False
 
 
 Answer = LoopReached | Trained | Validated | Nothing

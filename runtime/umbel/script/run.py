@@ -218,6 +218,8 @@ class ScriptRun(ABC):
         self._reported = ReportedValues()
         self._has_late_report = False  # `report` was called after the loop, without a closing round
         self._has_second_report = False  # it was called twice for the current item
+        self._checked_at_break = False  # all frozen values were compared when the script left its loop
+        self._change_at_break: FrozenChanged | None = None  # what that has found
         # In a test silo:
         self._closing_answer: Validated | Nothing | None = None  # see `_answer_as_test_silo`
         self._answered_digest = b""  # that of the model in the last evaluation that was answered
@@ -284,13 +286,33 @@ class ScriptRun(ABC):
         try:
             yield
             self._end_training()
+        except GeneratorExit:
+            self._check_frozen_at_break()
+            raise
         finally:
             self._optimizer_hooks.close()
             if self._stage is Stage.IN_LOOP:
                 self._stage = Stage.AFTER_LOOP
 
+    def _check_frozen_at_break(self) -> None:
+        """Compares all frozen values before the script can cast its model or take it apart.
+
+        Python ignores an error of a generator that it closes, so the error is kept for later.
+        """
+        try:
+            self._model.weights.check_frozen()
+        except ScriptError:  # this change is newer than the last round, and `end` gives a notice for it
+            return
+        self._checked_at_break = True
+        try:
+            self._model.weights.check_frozen(all_values=True)
+        except FrozenChanged as error:
+            self._change_at_break = error
+
     def _end_training(self) -> None:
         """Raises FrozenChanged for a change that the samples of the rounds have missed."""
+        if self._change_at_break:
+            raise self._change_at_break
         self._model.weights.check_frozen(all_values=True)
         self.has_trained = True
 
@@ -301,6 +323,8 @@ class ScriptRun(ABC):
             FrozenChanged: The script has left its loop by `break`, and a frozen weight had changed.
         """
         self.send_closing_answer()
+        if self._change_at_break:
+            raise self._change_at_break
         try:
             has_changed = self._model.has_changed()
         except FrozenChanged:  # after the last round, whose check has passed
@@ -308,7 +332,7 @@ class ScriptRun(ABC):
         except ScriptError:  # the script has taken the model apart
             pass
         else:
-            if not self.has_trained:
+            if not (self.has_trained or self._checked_at_break):
                 self._end_training()
             if has_changed:
                 closed_too_late = self._stage is Stage.CLOSED and self._client.task.kind == "finish"

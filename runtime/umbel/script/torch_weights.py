@@ -83,7 +83,7 @@ class TorchWeights(Weights):
         for name, tensor in current.items():
             if tensor.requires_grad and tensor not in sent:
                 if name in self.description.frozen and not self.description.send_frozen:
-                    raise FrozenChanged(name, "has been unfrozen")
+                    raise FrozenChanged(name, has_other_values=False)
                 raise ScriptError(f"{name!r} is trained, but is not in the job's model; set it up before `rounds`")
         return tensors
 

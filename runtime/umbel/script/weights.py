@@ -56,6 +56,9 @@ class Weights(ABC):
             self._frozen_check = FrozenCheck(digests, self._probe, self._get)
         return digests
 
+    def stop_checking_frozen(self) -> None:
+        self._frozen_check = None
+
     def check_frozen(self, *, all_values: bool = False) -> None:
         """Raises FrozenChanged if the script has changed a weight that ``send_frozen=False`` keeps in the silo.
 

@@ -28,6 +28,9 @@ class ScriptJob(Protocol):
     """The part of `umbel.core.task_batch.JoinedJob` that a script's client and the adapters read."""
 
     @property
+    def uid(self) -> str: ...
+
+    @property
     def model(self) -> Layout: ...
 
     @property

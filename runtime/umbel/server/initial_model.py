@@ -158,18 +158,30 @@ async def initial_model(
             print(f"umbel: {model.warning}", file=sys.stderr)
         if app is None:
             return model
-        _check_frozen_stay(model, app)
+        if not app.script_frozen.send_frozen:
+            model = _without_frozen(model, app)
         return replace(model, script_frozen=app.script_frozen)
 
 
-def _check_frozen_stay(model: LoadedModel, app: LoadedModel) -> None:
-    """Raises InitialModelError if the file would make the job send a weight despite ``send_frozen=False``."""
-    sent = sorted(model.arrays.keys() & app.frozen.keys())
-    if sent and not app.script_frozen.send_frozen:
-        raise InitialModelError(
-            f"{model_uri.INITIAL}: would replace the frozen weight {sent[0]!r}, which send_frozen=False keeps in the "
-            "silos; load the file in the script and remove spec.model.initial, or remove that argument"
-        )
+def _without_frozen(model: LoadedModel, app: LoadedModel) -> LoadedModel:
+    """Returns a file's model without the weights that a script with ``send_frozen=False`` keeps in the silos.
+
+    Raises:
+        InitialModelError: The file has other values for one of them, or the digest of other values.
+    """
+    for name, expected in sorted(app.frozen.items()):
+        if name in model.arrays and digest(model.arrays[name].astype(app.specs[name][0], copy=False)) != expected:
+            raise InitialModelError(
+                f"{model_uri.INITIAL}: would replace the frozen weight {name!r}, which send_frozen=False keeps in the "
+                "silos; load the file in the script and remove spec.model.initial, or remove that argument"
+            )
+        if model.frozen.get(name, expected) != expected:
+            raise InitialModelError(
+                f"{model_uri.INITIAL}: was made with other values of the frozen weight {name!r} than the script has; "
+                "load the same ones in the script, or name a file that was made with this script's"
+            )
+    arrays = {name: array for name, array in model.arrays.items() if name not in app.frozen}
+    return replace(model, arrays=arrays, buffers=[name for name in model.buffers if name in arrays], frozen=app.frozen)
 
 
 def made_with(job: FederatedJob) -> str:

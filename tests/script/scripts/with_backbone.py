@@ -52,6 +52,10 @@ for epoch in script.rounds(range(3), model, examples=len(rows), keep=[optimizer]
         break
 if "afterward" in features:
     change_backbone()
+if "new-head" in features:
+    model["head"] = torch.nn.Linear(128, 3)
+if "casts" in features:
+    model.half()
 if "closes" in features:
     script.exchange()
 np.savez("result.npz", **model.state_dict())

@@ -59,6 +59,7 @@ for name, more in {
     "accumulation": {"gradient_accumulation_steps": 3, "warmup_steps": 4, "eval_on_start": True},
     "auto-batch": {"auto_find_batch_size": True},
     "mixed": {"bf16": True},
+    "full-eval": {"bf16": True, "bf16_full_eval": True},
     "stream": {"max_steps": 17},
     "steps-in-epochs": {"eval_strategy": "steps", "eval_steps": 8},
     "ratio": {"eval_strategy": "steps", "eval_steps": 0.25},
@@ -80,4 +81,6 @@ script.attach(
     send_frozen="local" not in features,
 )
 trainer.train()
-np.savez("result.npz", rates=rates, **{name: tensor.numpy() for name, tensor in trainer.model.state_dict().items()})
+np.savez(
+    "result.npz", rates=rates, **{name: tensor.float().numpy() for name, tensor in trainer.model.state_dict().items()}
+)

@@ -133,7 +133,10 @@ def _failed(error: BaseException, name: str) -> EndedBadly:
         return EndedBadly(str(error), False, failure.reason, failure.exception)
     if isinstance(error, Unsupported):
         text = f"{place_of(error) or name}: {error}"
-        return EndedBadly(text, True, failure.reason, failure.exception, is_final=isinstance(error, FrozenChanged))
+        refusal = EndedBadly(text, True, failure.reason, failure.exception)
+        if isinstance(error, FrozenChanged):
+            return refusal._replace(is_final=True, spoils_model=error.has_other_values)
+        return refusal
     if isinstance(error, BdbQuit):
         text = f"{name} was ended by its debugger; remove breakpoint(), or debug a silo: umbel run JOB --silo NAME"
         return EndedBadly(text, False, failure.reason, BdbQuit.__name__)

@@ -21,7 +21,7 @@ import numpy as np
 
 from umbel.client.environment.user_process import StartedBy, UserProcess
 from umbel.client.reporting import first_task
-from umbel.client.scripts.process import FinalError, ScriptProcess
+from umbel.client.scripts.process import FinalError, ScriptProcess, SpoiledModel
 from umbel.client.scripts.start import ScriptStart, SharedModel
 from umbel.client.storage import checkpoints
 from umbel.client.storage.tensor_files import DamagedState
@@ -31,6 +31,7 @@ from umbel.core.caller import NARROWED
 from umbel.manifest import strategies
 from umbel.manifest.traits import Trait
 from umbel.script.checkpoint import new_folder, writing
+from umbel.script.errors import TRAIN_FROZEN
 from umbel.script.messages import (
     CORRECTION,
     MODEL,
@@ -233,7 +234,7 @@ class ScriptClient(Client):
             private = {name: shape for name, shape in shapes.items() if matches(name, job.local_parameters)}
             _check_model(started, job, private | {tensor.name: tuple(tensor.shape) for tensor in job.model.tensors})
             call_of(ctx).report.remarks = self._pending_remarks  # so that they are shown before round 1
-            _remark_on_sent_frozen(started, ctx)
+            self._remark_on_sent_frozen(started, ctx)
         return started.examples
 
     def fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
@@ -307,6 +308,9 @@ class ScriptClient(Client):
         """Passes a task to the script. After any failure its process is closed, so that the next task resumes."""
         if self._final_error:
             raise self._final_error.with_traceback(None)
+        state_dir = ctx.state_dir if self.started_by is StartedBy.SILO else None
+        if state_dir and (text := checkpoints.read_final_error(state_dir, _get_job(ctx).uid)):
+            raise SpoiledModel(f"before this client's restart: {text}")
         try:
             try:
                 return self._resume_and_ask(task, parameters, ctx, None)
@@ -319,6 +323,8 @@ class ScriptClient(Client):
             if isinstance(error, FinalError):
                 self._final_error = error
             self.close()
+            if state_dir and isinstance(error, SpoiledModel):
+                checkpoints.note_final_error(state_dir, _get_job(ctx).uid, str(error))
             raise
 
     def _resume_and_ask(
@@ -352,7 +358,7 @@ class ScriptClient(Client):
         self._pending_remarks = ()
         if self._version < 0:
             _check_model(process.started, _get_job(ctx), {name: array.shape for name, array in parameters.items()})
-            _remark_on_sent_frozen(process.started, ctx)
+            self._remark_on_sent_frozen(process.started, ctx)
         self._use_own_private(process, parameters, ctx)
         self._version = version
         self._resumed = self._resumed or resumes
@@ -372,6 +378,13 @@ class ScriptClient(Client):
         return process.ask(
             task, tensors, partial(_copy_tensor, parameters), call_of(ctx).counter, partial(self._note_top, ctx)
         )
+
+    def _remark_on_sent_frozen(self, started: LoopReached, ctx: Context) -> None:
+        """A script that resumes gets no notice: it cannot change the argument, and its checkpoint may unfreeze them."""
+        resumes = checkpoints.has_checkpoint(ctx.state) or any(self._checkpoint_folder(ctx).glob("*"))
+        notice = describe_sent(_get_job(ctx).model, started.model.sent_frozen)
+        if notice and ctx.role != "Evaluate" and not resumes:
+            call_of(ctx).report.add(Remark("sent frozen", notice))
 
     def _has_other_model(self, task: ScriptTask, parameters: dict[str, Any], ctx: Context) -> bool:
         """Whether the task is a further attempt at the round that the script has trained, but with another model."""
@@ -515,12 +528,6 @@ def _is_plain_mean(ctx: Context) -> bool:
     return strategies.has(ctx.strategy, Trait.PLAIN_MEAN) and whole_step and not _get_job(ctx).keeps_residuals
 
 
-def _remark_on_sent_frozen(started: LoopReached, ctx: Context) -> None:
-    notice = describe_sent(_get_job(ctx).model, started.model.sent_frozen)
-    if notice and ctx.role != "Evaluate":
-        call_of(ctx).report.add(Remark("sent frozen", notice))
-
-
 def _check_model(started: LoopReached, job: ScriptJob, shapes: Mapping[str, tuple[int, ...]]) -> None:
     """Checks that the script's model has the layout and the frozen weights of the job's model.
 
@@ -553,7 +560,8 @@ def _check_send_frozen(started: LoopReached, job: ScriptJob) -> None:
     if sent_by_script:
         raise OtherModel(
             f"{started.place}: the job keeps the frozen weight {sent_by_script[0]!r} in the silos, but this script "
-            "would send it; freeze it before the training starts, and pass send_frozen=False if the job began with that"
+            "would send it; a job that has begun cannot change that, so freeze it before the training starts, and "
+            f"keep send_frozen as it was. {TRAIN_FROZEN}"
         )
 
 

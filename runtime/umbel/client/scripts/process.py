@@ -49,6 +49,10 @@ class FinalError(Unsuitable):
     """An error after which the script must not be started again; see `EndedBadly`."""
 
 
+class SpoiledModel(FinalError):
+    """A final error that holds for the rest of the job, also after a restart of the client."""
+
+
 class ScriptProcess:
     """A script that has reached its loop. Raises ScriptFailed or Unsuitable if it does not, as `ask` does later.
 
@@ -182,7 +186,7 @@ class ScriptProcess:
         if self._has_terminal and message.exception == BdbQuit.__name__:
             raise BdbQuit
         failed = FailedAfterLoop if message.after_loop else ScriptFailed
-        refused = FinalError if message.is_final else Unsuitable
+        refused = SpoiledModel if message.spoils_model else FinalError if message.is_final else Unsuitable
         kind = refused if message.misuse else failed
         raise _attach_failure(kind(message.text), message.reason, message.exception)
 

@@ -36,6 +36,7 @@ FOLDER = "script-checkpoints"  # in the state directory
 DIGESTS = "digests.json"
 SUCCESSOR = "successor.json"
 REPEATS_EPOCH = "script-repeats-epoch"  # an empty file in the state directory
+FINAL_ERROR = "script-final-error.json"  # in the state directory: the job's uid, and the text
 # The names in ctx.state.
 REFERENCE = "umbel/script-checkpoint"
 PACKED = "umbel/script"
@@ -55,6 +56,22 @@ def note_repeats_epoch(state: Path, *, repeats: bool) -> None:
 
 def repeats_epoch(state: Path) -> bool:
     return (state / REPEATS_EPOCH).exists()
+
+
+def note_final_error(state: Path, job_uid: str, text: str) -> None:
+    """Records an error after which the script must never resume in this job. Raises OSError."""
+    files.replace(state / FINAL_ERROR, json.dumps([job_uid, text]).encode(), durable=True)
+
+
+def read_final_error(state: Path, job_uid: str) -> str:
+    """Returns "" if there is none, or only that of another job. Raises OSError or DamagedState."""
+    try:
+        uid, text = json.loads((state / FINAL_ERROR).read_bytes())
+    except FileNotFoundError:
+        return ""
+    except ValueError:
+        raise DamagedState(state / FINAL_ERROR) from None
+    return str(text) if uid == job_uid else ""
 
 
 def has_checkpoint(state: Mapping[str, Any]) -> bool:

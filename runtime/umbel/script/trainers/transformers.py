@@ -15,6 +15,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import torch
 from transformers.trainer_callback import TrainerCallback, TrainerState
 from transformers.trainer_utils import TrainOutput
 
@@ -91,6 +92,10 @@ def _evaluate_each_model(run: TrainerRun, trainer: Any) -> Any:
     weights = TorchWeights(trainer.model, send_frozen=run.send_frozen)
     held_out = run.count_examples("held_out", trainer.eval_dataset)
     run.start(weights, held_out)
+    if trainer.args.bf16_full_eval or trainer.args.fp16_full_eval:
+        # `evaluate` would cast the model, which then looks as if the script had changed it. Nothing trains it here.
+        weights.stop_checking_frozen()
+        trainer.model.to(torch.float16 if trainer.args.fp16_full_eval else torch.bfloat16)
     while True:
         run.begin_test()
         run.pool_metrics(held_out, trainer.evaluate())
