@@ -54,6 +54,7 @@ TAKING_SNAPSHOT = "Starting"  # which hubs of all releases take for a client tha
 DATABASE_UNREACHABLE = "DatabaseUnreachable"
 SNAPSHOT_FAILED = "SnapshotFailed"
 RECOVERED_SECONDS = 600.0  # a client that was killed for its memory runs well until its next task
+ENDED_IN_ORDER = ("Preempted", "TimeLimit", "Stopped", "Paused")  # the client has outlived an earlier failure
 WAITS = {  # by the FederatedClient's spec.waiting
     "Approval": "the job waits for the approval of another silo",
     "Turn": "the job waits for its turn after other jobs",
@@ -282,6 +283,8 @@ def _last_reported_failure(client: FederatedClient) -> Failure | None:
 
 def _failure_to_report(client: FederatedClient, diagnosis: Diagnosis, now: float, draft: Draft) -> Failure | None:
     """A failure stays in the status until the client runs again, and so also after the job's end."""
+    if diagnosis.ready.reason in ENDED_IN_ORDER:  # the hub would take its next wait in a queue for that of a crash
+        return None
     failure = diagnosis.failure or _last_reported_failure(client)
     if failure is None or diagnosis.ready.status != "True":
         return failure

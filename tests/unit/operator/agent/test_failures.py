@@ -13,8 +13,10 @@ from unit.operator.agent.bench import Bench, Machine, Queue
 from unit.operator.agent.silo import RUNNING, World, client, ended, pod, site_file
 
 from umbel_operator.agent.decisions import client_variables
-from umbel_operator.agent.decisions.reconcile import RECOVERED_SECONDS
+from umbel_operator.agent.decisions.reconcile import RECOVERED_SECONDS, _failure_to_report
 from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.values.managed_client import not_ready
+from umbel_operator.agent.values.plan import Draft
 
 KEY_ERROR = {"reason": "Code", "exception": "KeyError in client.py, line 12"}
 MESSAGE = json.dumps({"failure": KEY_ERROR})
@@ -104,6 +106,12 @@ def test_a_process_that_was_killed_has_to_run_for_a_while(tmp_path: Path) -> Non
     machine.now += RECOVERED_SECONDS
     machine.one_pass()
     assert "failure" not in machine.fc["status"]
+
+
+@pytest.mark.parametrize(("reason", "stays"), [("Preempted", False), ("Paused", False), ("Queued", True)])
+def test_a_lack_of_memory_is_forgotten_once_a_client_has_ended_in_order(reason: str, stays: bool) -> None:
+    killed_before = replace(client(), status={"failure": {"reason": "Memory"}})
+    assert (_failure_to_report(killed_before, not_ready(reason, ""), 0.0, Draft()) is not None) is stays
 
 
 @pytest.mark.parametrize(
