@@ -24,6 +24,7 @@ from collections.abc import Callable, Iterable, Mapping
 from copy import deepcopy
 from dataclasses import replace
 from functools import cached_property
+from itertools import chain
 from typing import TYPE_CHECKING, Any
 
 from umbel.aggregation.metric_total import MetricTotal, without_figures
@@ -170,7 +171,8 @@ class EvaluationSums:
         sums = self._external
         min_cohort = spec.privacy.min_cohort
         published: Iterable[str] = self._exact_external.values
-        if spec.results.by_silo and len(spec.silos) == 1:  # that silo has consented to results under its name
+        is_one_silo = spec.results.by_silo and len(spec.silos) == 1  # it has consented to results under its name
+        if is_one_silo:
             min_cohort = 1
             published = [name for result in by_silo.values() for name in result["metrics"]]
         plans = sums.row_plans
@@ -183,10 +185,14 @@ class EvaluationSums:
             }
             plans = plan_rows(with_missing(spec.results.subgroups), censuses, min_cohort=min_cohort)
         totals = {name: sums.sums[name] for name in published}
-        return {
+        variables = {
             variable: publish_rows(variable, plan, totals, sums.ranges, spec.privacy.min_examples)
             for variable, plan in plans.items()
         }
+        if is_one_silo:
+            for row in chain.from_iterable(variable.get("rows", ()) for variable in variables.values()):
+                row["metrics"] = {name: _withhold_solvable(totals[name], own) for name, own in row["metrics"].items()}
+        return variables
 
     def _release(self, sums: Reducer, rare: set[str], *, min_cohort: int) -> ReleasedMetrics:
         """Returns what may be published of the test silos, or of a single silo, without the ``rare`` metrics."""
@@ -225,10 +231,13 @@ def _summarize(released: ReleasedMetrics, sums: Reducer) -> dict[str, Any]:
 
 def _select_details(total: MetricTotal, details: Mapping[str, Any]) -> dict[str, Any]:
     """Returns the details of a metric that a test silo publishes under its name."""
-    selected = without_figures(details)
-    if "statistics" in selected and len(_count_by_score(total)) <= FEW_LEVELS:
-        selected["statistics"] = withhold_calibration(selected["statistics"], SOLVABLE)
-    return selected
+    return _withhold_solvable(total, without_figures(details))
+
+
+def _withhold_solvable(total: MetricTotal, details: dict[str, Any]) -> dict[str, Any]:
+    if "statistics" in details and len(_count_by_score(total)) <= FEW_LEVELS:
+        return details | {"statistics": withhold_calibration(details["statistics"], SOLVABLE)}
+    return details
 
 
 def _count_by_score(total: MetricTotal) -> list[int]:

@@ -20,6 +20,7 @@ BY_SILO = {"bySilo": True}
 RANDOM = np.random.default_rng(0)
 RISK = expit(RANDOM.normal(-1, 1.3, 400))
 ILL = RANDOM.random(400) < RISK
+SCORES = {"model": RISK, "rule": (RISK > 0.3).astype(int)}
 
 
 def measure(scores: np.ndarray, size: int = 400) -> tuple[int, dict[str, float]]:
@@ -35,6 +36,18 @@ def test_a_score_with_few_levels_has_no_calibration_by_silo(levels, is_published
     assert "value" in record.external.pooled["m"]["statistics"]["brier"]
     gaps = [gap.partition(" different")[0] for gap in explain_gaps(record)]
     assert gaps == ([] if is_published else ["m in a, b, c has no calibration: with 5 or fewer"])
+
+
+def test_the_subgroups_of_a_single_silo_have_no_calibration_of_a_rule_either():
+    sex = {"sex": np.tile(["f", "m"], 200)}
+    found = {name: metrics.by_subgroup(metrics.auc, ILL, scores, groups=sex) for name, scores in SCORES.items()}
+    stored = release([(400, found)], results=BY_SILO | {"subgroups": {"sex": ["f", "m"]}}).stored
+    first, second = stored["subgroups"]["sex"]["rows"]
+    for row in (first, second):
+        assert {name: "value" in row["metrics"][name]["statistics"]["brier"] for name in SCORES} == {
+            "model": True,
+            "rule": False,
+        }
 
 
 def test_a_rule_that_flags_three_patients_has_no_auc_in_that_silo_and_a_second_one():
