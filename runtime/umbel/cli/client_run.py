@@ -34,7 +34,7 @@ from umbel.client.ranks.local import local_ranks
 from umbel.client.ranks.place import Place
 from umbel.client.reporting import ending
 from umbel.client.reporting.time_totals import Timekeeper
-from umbel.client.storage.job_ledger import MODEL, JobLedger
+from umbel.client.storage.job_ledger import MODEL, JobLedger, require_no_ledger
 from umbel.client.work.user_code import UserCode
 from umbel.common import exit_codes, job_states
 from umbel.common.script_command import ScriptCommand
@@ -174,6 +174,8 @@ async def _take_part(
 
     async def take_part() -> None:
         state = Path(setup.state)
+        if options.gate is not None:
+            require_no_ledger(state)
         if options.reports:
             if options.gate is not None and ending.final_job(state):
                 await options.gate.wait_until_open()

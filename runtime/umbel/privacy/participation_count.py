@@ -7,6 +7,7 @@ sent, and the count does not depend on the device's data.
 
 from __future__ import annotations
 
+import contextlib
 import fcntl
 import json
 from pathlib import Path
@@ -17,6 +18,7 @@ from umbel.errors import UmbelError
 
 FILE = "participations.json"  # the count of each job, by its uid
 LOCK_FILE = "participations.lock"
+MARKER_FILE = "has-participated"  # tells a lost count from a first start
 
 
 class CountUnusable(UmbelError):
@@ -55,6 +57,9 @@ class ParticipationCount:
             self.close()
             fault = f"the count of participations cannot be read ({error})"
             raise CountUnusable(f"{self._path}: {fault}; keep this device out of the job") from None
+        if self._counts:  # an older client wrote no marker
+            with contextlib.suppress(OSError):
+                self._write_marker()
 
     def remaining(self, bound: int) -> int:
         return max(0, bound - self._counts.get(self._job_uid, 0))
@@ -70,23 +75,31 @@ class ParticipationCount:
         counts = self._counts | {self._job_uid: self._counts.get(self._job_uid, 0) + 1}
         files.replace(self._path, json.dumps(counts).encode(), durable=True)
         self._counts = counts
+        self._write_marker()
         self._last_task = task
         return True
 
     def close(self) -> None:
         self._lock.close()
 
+    def _write_marker(self) -> None:
+        marker = self._path.with_name(MARKER_FILE)
+        if not marker.exists():
+            files.replace(marker, b"", durable=True)
+
 
 def read_counts(path: Path) -> dict[str, int]:
-    """Returns the stored participation counts, which are empty if the file does not exist.
+    """Returns the stored participation counts, which are empty if the device has never counted a task.
 
     Raises:
         OSError: The file cannot be read.
-        ValueError: The file is corrupt.
+        ValueError: The file is corrupt, or was lost.
     """
     try:
         counts = json.loads(path.read_bytes())
     except FileNotFoundError:
+        if path.with_name(MARKER_FILE).exists():
+            raise ValueError("it is missing, although this device has counted tasks") from None
         return {}
     if not isinstance(counts, dict) or not all(type(count) is int and count >= 0 for count in counts.values()):
         raise ValueError("it is damaged")

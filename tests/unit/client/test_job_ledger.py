@@ -13,7 +13,7 @@ import pytest
 
 from umbel.client.channel.process import DiskFault
 from umbel.client.reporting.ending import final_job
-from umbel.client.storage.job_ledger import JobLedger
+from umbel.client.storage.job_ledger import JobLedger, require_no_ledger
 from umbel.client.storage.tensor_files import write_tensors
 from umbel.errors import CliError
 
@@ -122,6 +122,27 @@ def test_jobs_from_before_the_option_count(tmp_path):
     (tmp_path / "participations.json").write_text('{"a": 1, "b": 1}')
     ledger = JobLedger(tmp_path, 2)
     assert [ledger.may_join(uid) for uid in "abc"] == [False, True, False]
+
+
+@pytest.mark.parametrize("name", ["budget.json", "private-000003.safetensors"])
+def test_the_option_cannot_be_added_during_a_job_with_a_state_of_its_own(tmp_path, name):
+    (tmp_path / name).touch()
+    with pytest.raises(CliError, match="finish that job without --jobs"):
+        JobLedger(tmp_path, 2)
+    store_model(tmp_path, "a")
+    (tmp_path / "data-history.json").write_text('{"job": "b"}')
+    with pytest.raises(CliError, match="finish that job without --jobs"):
+        JobLedger(tmp_path, 2)
+    store_model(tmp_path, "b")
+    ledger = JobLedger(tmp_path, 2)
+    assert (ledger.used, ledger.may_join("b")) == (1, False)
+
+
+def test_the_option_cannot_be_removed(tmp_path):
+    require_no_ledger(tmp_path)
+    start_job(JobLedger(tmp_path, 1), "a")
+    with pytest.raises(CliError, match="was used with --jobs"):
+        require_no_ledger(tmp_path)
 
 
 def test_a_uid_is_never_a_path(tmp_path):

@@ -133,3 +133,14 @@ def test_each_job_has_its_own_count_and_a_task_is_repeated_freely_only_within_a_
         with contextlib.closing(ParticipationCount(tmp_path, job)) as count:
             assert count.charge(task, bound=1) == allowed
             assert count.charge(task, bound=1) == allowed
+
+
+@pytest.mark.parametrize("is_from_older_client", [False, True])
+def test_a_lost_count_is_never_reset(tmp_path, is_from_older_client):
+    if is_from_older_client:
+        (tmp_path / "participations.json").write_text('{"job": 1}')
+    with contextlib.closing(ParticipationCount(tmp_path, "job")) as count:
+        count.charge(TaskId(epoch=1, phase=pb.TRAIN, round=1, attempt=1), bound=1)
+    (tmp_path / "participations.json").unlink()
+    with pytest.raises(CountUnusable, match="it is missing"):
+        ParticipationCount(tmp_path, "job")

@@ -101,5 +101,13 @@ class DataHistory:
         return []
 
 
+def last_job(state: Path) -> str | None:
+    """Returns the uid of the last job that has given a task to a client with this state, or None if that is unknown."""
+    try:
+        return str(json.loads((state / FILE).read_bytes())["job"])
+    except (OSError, ValueError, TypeError, KeyError, RecursionError):
+        return None
+
+
 def _describe(version: dict[str, Any]) -> str:
     return f"{version['examples']} examples ({version['digest'] or 'no digest'})"

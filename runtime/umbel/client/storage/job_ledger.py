@@ -22,9 +22,10 @@ from pathlib import Path
 
 from umbel.client.channel.process import DiskFault
 from umbel.client.reporting.ending import final_job
+from umbel.client.storage import data_history
 from umbel.common import files
 from umbel.errors import CliError
-from umbel.privacy import participation_count
+from umbel.privacy import participation_count, stored_budget
 
 log = logging.getLogger("umbel.client")
 
@@ -170,6 +171,12 @@ class JobLedger:
             fault = f"the count of participations cannot be read ({error})"
             raise CliError(f"{self._state / participation_count.FILE}: {fault}; restore the file") from None
         finished = final_job(self._state)
+        has_job_state = (self._state / stored_budget.FILE).exists() or any(self._state.glob("private-*.safetensors"))
+        if has_job_state and (finished is None or data_history.last_job(self._state) not in (None, finished)):
+            raise CliError(
+                f"--state {self._state} has the privacy budget or private parameters of an unfinished job, which "
+                "--jobs would reset; finish that job without --jobs, or use a new folder if the job no longer exists"
+            )
         current = jobs[-1] if jobs and jobs[-1] != finished else None
         if finished is not None and finished not in jobs:
             jobs.insert(0, finished)
@@ -177,6 +184,12 @@ class JobLedger:
             self._save(jobs, current)
         if current is not None:
             self.open(current)
+
+
+def require_no_ledger(state: Path) -> None:
+    """Raises CliError if a device has used ``state`` with --jobs, since its budgets are in the jobs' folders."""
+    if (state / FILE).exists():
+        raise CliError(f"--state {state} was used with --jobs; keep that option, or the privacy budget would be reset")
 
 
 def _parse(content: bytes) -> tuple[list[str], str | None]:
