@@ -101,6 +101,11 @@ async def test_a_device_gets_the_final_model_from_a_restarted_server(tmp_path: P
             await device.model(1)
         await eventually(lambda: "output_written" in server.log(), "the output")
     assert output.read_bytes() == b"the next job's model"
+    other = tmp_path / "other.safetensors"
+    (tmp_path / "endpoints.json").unlink()
+    with deployed(tmp_path, job(1, {"handoverSeconds": DAY}, model={"output": {"uri": other.as_uri()}})) as server:
+        await eventually(lambda: "output_written" in server.log(), "the output")
+        await eventually(other.exists, "the copy at the new URI")
 
 
 async def test_the_server_exits_after_the_handover(tmp_path: Path) -> None:

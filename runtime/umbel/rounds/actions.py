@@ -100,6 +100,7 @@ class EndSession:
         reason: A name of the protocol's RefusalReason: NOT_A_MEMBER, REPLACED, COME_BACK or PAUSED.
         retry_after: The seconds after which the member should reconnect, or 0 for any time.
         rests: Whether that time includes ``pool.restSeconds``.
+        is_spent: Whether a resting device has used up its ``maxParticipations``.
     """
 
     silo: str
@@ -107,6 +108,7 @@ class EndSession:
     reason: str
     retry_after: float = 0.0
     rests: bool = False
+    is_spent: bool = False
 
 
 @value

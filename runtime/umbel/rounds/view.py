@@ -62,6 +62,7 @@ class View:
     gains: Sequence[dict[str, Any]] = ()  # see `umbel.core.gain_keeper`
     queued: int = 0  # silos, whether or not they have answered
     paused: int = 0
+    spent: int = 0  # connected devices without participations left
 
 
 def view_of(state: State, now: float) -> View:
@@ -91,6 +92,7 @@ def view_of(state: State, now: float) -> View:
         lost_rounds=state.saved.lost_rounds,
         queued=len(queued_silos.list_queued(state)),
         paused=len(state.membership.queues.paused),
+        spent=state.membership.spent_count(),
     )
 
 
@@ -109,6 +111,13 @@ def _estimate_seconds_to_end(state: State, now: float) -> float | None:
     return max(0.0, rounds_left * pace - min(pace, in_open_round)) + in_queues
 
 
+def describe_spent_pool(quorum: int) -> str:
+    return (
+        f"{MAX_PARTICIPATIONS}: a round needs {quorum} devices, and too few have participations left; "
+        "bring in new devices, or start a job with a higher bound"
+    )
+
+
 def _collect_warnings(state: State) -> dict[str, str]:
     saved = state.saved
     settings = state.settings
@@ -122,10 +131,7 @@ def _collect_warnings(state: State) -> dict[str, str]:
         warnings |= saved.initial.warnings(ended=ended)
     warnings |= saved.examples.warnings()
     if _lacks_unspent_devices(state):
-        warnings[POOL_TOO_SMALL] = (
-            f"{MAX_PARTICIPATIONS}: a round needs {settings.quorum} devices, and too few have participations left; "
-            "bring in new devices, or start a job with a higher bound"
-        )
+        warnings[POOL_TOO_SMALL] = describe_spent_pool(settings.quorum)
     if saved.unreported:
         warnings |= unreported_metric_warnings(state.job, saved.unreported)
     if saved.withheld:
@@ -282,7 +288,8 @@ def _explain_waiting(state: State, now: float) -> tuple[str, str]:
         message = f"the connected {member}s hold fewer examples together than {threshold}; bring in more, or lower it"
         return reasons.TOO_FEW_EXAMPLES, message
     members = state.membership.member_count()
-    message = f"{state.membership.connected_count()} of {members} {member}s are connected"
+    of_members = "" if state.job.spec.pool else f" of {members}"  # a pool's size is unknown
+    message = f"{state.membership.connected_count()}{of_members} {member}s are connected"
     if state.awaits_starters():
         message += "; those that are starting get up to ten minutes"
     elif state.membership.patient and state.membership.connected_count() < members:

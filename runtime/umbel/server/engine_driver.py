@@ -240,7 +240,7 @@ class EngineDriver:
         delay = self._returns.delay(action.retry_after, time.monotonic()) if action.retry_after else 0.0
         self._sessions.end(action.session, messages.refused(action.reason, delay))
         if self._sessions.fleet and delay:
-            self._sessions.fleet.note_sent_away(delay, rests=action.rests)
+            self._sessions.fleet.note_sent_away(delay, rests=action.rests, is_spent=action.is_spent)
 
     def _form(self, action: do.SendTask) -> tuple[int, str]:
         """Returns the version of a task's model, and its codec."""

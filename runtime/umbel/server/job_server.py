@@ -323,14 +323,15 @@ class JobServer:
         uri = self._publication.output_uri
         if not uri or self._driver.view().phase != job_states.COMPLETE:
             return
-        if self._fleet and self._fleet.exported:  # a restart during the handover must not overwrite a later job's model
+        # A restart during the handover must not overwrite a later job's model.
+        if self._fleet and self._fleet.exported_to == uri:
             self._publication.output_written()
             return
         try:
             await asyncio.to_thread(model_uri.export, self._publication.model_path, uri)
             await asyncio.to_thread(self._records.export, uri, self._model.version)
             if self._fleet:
-                self._fleet.exported = True
+                self._fleet.exported_to = uri
                 await self._save_fleet()
             self._publication.output_written()
         except model_uri.ModelUriError as error:

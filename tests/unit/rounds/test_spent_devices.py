@@ -5,26 +5,13 @@ from __future__ import annotations
 import json
 
 import pytest
+from unit.rounds.bounded_pool import NOISE, join, start
 from unit.rounds.play import Play, job, last, of
 from unit.rounds.pool_rounds import SMALL, phones, sent_away
 
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 from umbel.rounds.members.pool_membership import PoolMembership
-
-NOISE = {"unit": "Member", "epsilon": 2, "delta": 1e-5, "clip": 1, "maxParticipations": 2}
-
-
-def start(waiting: int = 100, **spec) -> Play:
-    rounds = {"updates": 3, "overSelection": 1.0, "gatherSeconds": 30}
-    bounded = job(0, pool={"name": "phones"}, rounds=rounds, privacy={**SMALL, "differentialPrivacy": NOISE}, **spec)
-    return Play(bounded, members=PoolMembership("phones", updates=3, waiting=waiting, rest=0, seed=7, now=1000.0))
-
-
-def join(play: Play, *numbers: int, left: int) -> None:
-    for name in phones(*numbers):
-        play.sessions[name] = play.sessions.get(name, 0) + 1
-        play.tell(ev.Joined(name, play.sessions[name], 10, participations_left=left))
 
 
 def test_a_pool_that_has_run_out_says_so_and_goes_on_with_new_devices() -> None:

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from typing import Any
 
 import pytest
-from unit.rounds.play import job
+from unit.rounds.bounded_pool import join, start
+from unit.rounds.play import job, of
 from unit.rounds.pool_rounds import SMALL, phones, play
 
+from umbel.rounds.actions import EndSession
 from umbel.server.telemetry.device_faults import DeviceFaults
 from umbel.server.telemetry.fleet import Fleet
 
@@ -57,9 +60,8 @@ def test_the_end_of_the_handover_survives_a_restart(settings: dict[str, Any], ou
     assert server.fleet.handover_seconds_left() == max(0, (until or 0) - 130)
 
 
-def test_a_rest_that_a_crash_has_lost_still_extends_the_handover() -> None:
+def test_the_handover_covers_a_rest_that_the_server_has_not_recorded() -> None:
     server = Server(restSeconds=5 * DAY)
-    server.fleet.note_resumed()
     server.fleet.note_end("Complete")
     assert server.fleet.handover_until == 6 * DAY
 
@@ -87,8 +89,40 @@ def test_a_job_waits_for_resting_devices_only_if_they_complete_the_quorum() -> N
     fleet.note_sent_away(2 * DAY, rests=True)
     shown = fleet.complete_view(view)
     assert shown.reason == "WaitingForRestingDevices"
+    assert fleet.complete_view(replace(view, seconds_to_end=0.2)).seconds_to_end is None
     assert shown.message.endswith("needs 3; resting devices: 2, of which the first returns at 1970-01-02T00:00:00Z")
     assert fleet.status(shown) == {"connected": 1, "resting": 2, "nextReturn": "1970-01-02T00:00:00Z"}
+
+
+@pytest.mark.parametrize(("left", "is_exhausted"), [(1, True), (2, False)])
+def test_resting_devices_without_participations_are_no_future_quorum(left: int, is_exhausted: bool) -> None:
+    engine = start(rest=DAY, evaluation={"everyRounds": 0})
+    join(engine, 1, 2, 3, left=left)
+    engine.whole_round()
+    engine.wait(600)
+    server = Server()
+    for end in of(engine.done, EndSession):
+        server.fleet.note_sent_away(end.retry_after, rests=end.rests, is_spent=end.is_spent)
+    server.restart()
+    shown = server.fleet.complete_view(engine.engine.view(engine.now))
+    assert shown.reason == ("QuorumNotConnected" if is_exhausted else "WaitingForRestingDevices")
+    assert ("PoolTooSmall" in shown.warnings) == is_exhausted
+    assert server.fleet.count_resting() == 3
+
+
+def test_spent_devices_that_are_connected_do_not_complete_the_quorum() -> None:
+    engine = start()
+    join(engine, 1, 2, left=0)
+    engine.wait(600)
+    fleet = Server().fleet
+    fleet.note_sent_away(DAY, rests=True)
+    assert "PoolTooSmall" in fleet.complete_view(engine.engine.view(engine.now)).warnings
+
+
+def test_the_number_of_waiting_places_is_not_shown_as_the_size_of_the_fleet() -> None:
+    engine = play(updates=5, waiting=10, quorum=3)
+    engine.join(*phones(1, 2, 3))
+    assert engine.engine.view(engine.now).message == "3 devices are connected"
 
 
 def test_an_old_certificate_counts_until_it_has_not_been_seen_for_a_week() -> None:

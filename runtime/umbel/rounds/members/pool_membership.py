@@ -210,7 +210,9 @@ class PoolMembership(Membership):
             seconds += self._rest
             self._due_rest.remove(silo)
             self._cohort.discard(silo)
-        self._dismissed.append(EndSession(silo, self.sessions.pop(silo).number, "COME_BACK", seconds, rests=rests))
+        session = self.sessions.pop(silo).number
+        is_spent = rests and silo in self._spent
+        self._dismissed.append(EndSession(silo, session, "COME_BACK", seconds, rests=rests, is_spent=is_spent))
         self._remove_idle(silo)
         self._forget(silo)
 

@@ -83,7 +83,8 @@ class DeviceFaults:
         if self._other_code:
             warnings[OTHER_CODE] = (
                 f"in {self._other_code} of {self._total[CONNECTION][ALL]} connections, the device's code differed from "
-                "the job's; install the current files on the devices, whose logs name the files that differ"
+                "the job's; install the current files on the devices and restart their clients, whose logs name the "
+                "files that differ"
             )
         failures = list(self._describe_failures())
         if failures:

@@ -9,7 +9,7 @@ import json
 import math
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -17,7 +17,7 @@ from typing import Any
 from umbel.common import job_states
 from umbel.job import FederatedJob
 from umbel.rounds import reasons
-from umbel.rounds.view import View
+from umbel.rounds.view import View, describe_spent_pool
 from umbel.rounds.warnings import POOL_TOO_SMALL
 from umbel.server.telemetry.device_faults import DeviceFaults
 
@@ -29,6 +29,35 @@ STATUS_SECONDS = 10.0  # how long the status keeps its counts, because each chan
 TOO_FEW = (reasons.WAITING_FOR_MEMBERS, reasons.QUORUM_NOT_CONNECTED, reasons.QUORUM_NOT_ELIGIBLE)
 
 
+class RestingDevices:
+    """Counts devices by the time at which they are due back."""
+
+    def __init__(self, saved: Iterable[tuple[int, int]], clock: Callable[[], float]) -> None:
+        self._clock = clock
+        self._counts = Counter(dict(saved))
+        self._times = sorted(self._counts)  # a heap
+        self._total = self._counts.total()
+
+    def add(self, returns_at: int) -> None:
+        if returns_at not in self._counts:
+            heapq.heappush(self._times, returns_at)
+        self._counts[returns_at] += 1
+        self._total += 1
+
+    def count(self) -> int:
+        now = self._clock()
+        while self._times and self._times[0] <= now:
+            self._total -= self._counts.pop(heapq.heappop(self._times))
+        return self._total
+
+    def next_return(self) -> int | None:
+        return self._times[0] if self.count() else None
+
+    def to_json(self) -> list[tuple[int, int]]:
+        self.count()
+        return sorted(self._counts.items())
+
+
 class Fleet:
     """The devices of a job with a pool.
 
@@ -38,7 +67,7 @@ class Fleet:
 
     Attributes:
         handover_until: Until when the final model is served. None while the job runs, and if it has no handover.
-        exported: Whether the final model was copied to ``spec.model.output.uri``.
+        exported_to: The ``spec.model.output.uri`` to which the final model was copied, or None.
     """
 
     def __init__(
@@ -56,45 +85,42 @@ class Fleet:
         self._clock = clock
         self.faults = DeviceFaults(saved.get("faults", {}), counts_failures=not job.spec.privacy.differential_privacy)
         self.handover_until: float | None = None
-        self.exported: bool = saved.get("exported", False)
+        self.exported_to: str | None = saved.get("exportedTo")
         self._ended: float | None = saved.get("ended")
         self._last_return: float = saved.get("lastReturn", 0.0)
-        self._returns: Counter[int] = Counter(dict(saved.get("returns", ())))  # resting devices, by their return time
-        self._return_times = sorted(self._returns)  # a heap
-        self._resting = self._returns.total()
+        self._resting = RestingDevices(saved.get("returns", ()), clock)
+        self._spent = RestingDevices(saved.get("spentReturns", ()), clock)  # those without participations left
         self._certificates: dict[float, float] = dict(saved.get("certificates", ()))  # when each expiry was last seen
         self._status: dict[str, Any] = {}
         self._status_key: tuple[object, ...] = ()
 
     def to_json(self) -> dict[str, Any]:
-        self.count_resting()
         return {
             "lastReturn": self._last_return,
-            "returns": sorted(self._returns.items()),
+            "returns": self._resting.to_json(),
+            "spentReturns": self._spent.to_json(),
             "certificates": sorted(self._certificates.items()),
             "faults": self.faults.to_json(),
             "ended": self._ended,
-            "exported": self.exported,
+            "exportedTo": self.exported_to,
         }
 
     # ---- events
 
     def note_resumed(self) -> None:
-        """Notes that this process resumes a running job. Its predecessor may have given rests that it never saved."""
+        """Notes that this process resumes a running job."""
         self._ended = None
-        self.exported = False
-        self._last_return = max(self._last_return, self._clock() + self._pool.rest_seconds)
+        self.exported_to = None
 
-    def note_sent_away(self, seconds: float, *, rests: bool) -> None:
+    def note_sent_away(self, seconds: float, *, rests: bool, is_spent: bool = False) -> None:
         if self._ended is not None:  # or a busy handover would never end
             return
         returns_at = math.ceil(self._clock() + seconds)
         self._last_return = max(self._last_return, returns_at)
         if rests:
-            if returns_at not in self._returns:
-                heapq.heappush(self._return_times, returns_at)
-            self._returns[returns_at] += 1
-            self._resting += 1
+            self._resting.add(returns_at)
+            if is_spent:
+                self._spent.add(returns_at)
 
     def note_certificate(self, expires: float) -> None:
         self._certificates[expires] = self._clock()
@@ -108,7 +134,8 @@ class Fleet:
         if self._pool.handover_seconds is not None:
             self.handover_until = self._ended + self._pool.handover_seconds
         elif self._is_supervised:
-            self.handover_until = max(self._ended, self._last_return) + HANDOVER_MARGIN
+            # A device that has left during the last round rests without being told to.
+            self.handover_until = max(self._ended + self._pool.rest_seconds, self._last_return) + HANDOVER_MARGIN
 
     # ---- reading
 
@@ -116,14 +143,11 @@ class Fleet:
         return max(0.0, (self.handover_until or 0.0) - self._clock())
 
     def count_resting(self) -> int:
-        now = self._clock()
-        while self._return_times and self._return_times[0] <= now:
-            self._resting -= self._returns.pop(heapq.heappop(self._return_times))
-        return self._resting
+        return self._resting.count()
 
     def next_return(self) -> int | None:
         """Returns when the first resting device is due back, or None if none rests."""
-        return self._return_times[0] if self.count_resting() else None
+        return self._resting.next_return()
 
     def certificate_expiry(self) -> float | None:
         """Returns when the oldest certificate in use expires. A renewed one reaches a fleet's devices one by one."""
@@ -137,9 +161,15 @@ class Fleet:
         is_short = view.reason in TOO_FEW and (view.connected < self._quorum or view.reason == TOO_FEW[-1])
         if returns_at is None or not is_short or POOL_TOO_SMALL in view.warnings:
             return view
-        message = f"{view.message}; resting devices: {self._resting}, of which the first returns at {_date(returns_at)}"
-        will_suffice = view.connected + self._resting >= self._quorum
-        return replace(view, reason=reasons.DEVICES_RESTING if will_suffice else view.reason, message=message)
+        resting = self.count_resting()
+        message = f"{view.message}; resting devices: {resting}, of which the first returns at {_date(returns_at)}"
+        view = replace(view, message=message, seconds_to_end=None)  # the pace of the rounds does not include rests
+        known = view.connected + resting
+        if known - view.spent - self._spent.count() >= self._quorum:
+            return replace(view, reason=reasons.DEVICES_RESTING)
+        if known >= self._quorum and view.reason != reasons.WAITING_FOR_MEMBERS:
+            return replace(view, warnings={**view.warnings, POOL_TOO_SMALL: describe_spent_pool(self._quorum)})
+        return view
 
     def status(self, view: View) -> dict[str, Any]:
         """Returns the field ``devices`` of ``/status``."""
