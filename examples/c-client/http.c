@@ -21,6 +21,7 @@ static size_t receive(char *data, size_t size, size_t count, void *to) {
     }
     request->begun = true;
     if (length > request->room - request->length) {
+        request->too_long = true;
         return 0; /* curl ends the transfer */
     }
     memcpy(request->into + request->length, data, length);
@@ -87,6 +88,7 @@ static void begin(struct http *http, struct request *request, const char *path, 
     request->room = room;
     request->length = have;
     request->begun = false;
+    request->too_long = false;
     request->status = 0;
     request->running = curl_multi_add_handle(http->multi, request->easy) == CURLM_OK;
 }

@@ -17,6 +17,7 @@ struct request {
     CURL *easy;
     long status;
     bool running, begun; /* begun: some of this answer has come */
+    bool too_long;       /* the answer does not fit `room` */
     uint8_t *into;
     size_t length, room;
 };

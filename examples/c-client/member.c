@@ -41,11 +41,44 @@ static void decline(struct member *member, const struct task *task, enum reason 
     session_say(&member->session, &message);
 }
 
+static bool is_same_task(const struct task *task, const struct task *last) {
+    return task->phase == last->phase && task->round == last->round && task->attempt == last->attempt &&
+           task->epoch == last->epoch;
+}
+
+static bool owes_answer(const struct member *member) {
+    return member->answer_due > (double)clock_now();
+}
+
+static bool is_resting(const struct member *member) {
+    return member->rest_ends > (double)clock_now();
+}
+
+/* Stores a pause, unless a longer one is stored. */
+static void store_rest(const struct member *member, double seconds) {
+    if (seconds > state_rest_left(&member->state) && !state_begin_rest(&member->state, seconds)) {
+        fprintf(stderr, "%s: cannot be written; a restart would end this rest\n", member->state.folder);
+    }
+}
+
+/* The server announces a rest only when the round closes, and cannot recognize a device that has left before. */
+static void begin_rest(struct member *member) {
+    member->rest_ends = (double)clock_now() + 1000 * member->job.rest_seconds;
+    store_rest(member, member->job.rest_seconds);
+}
+
+/* Takes the server's answer to a result, or NULL if there is none. Returns the words for the log. */
+static const char *note_answer(struct member *member, const char *answer) {
+    if (answer == NULL) {
+        return "not delivered";
+    }
+    member->answer_due = 0;
+    return answer;
+}
+
 /* After a new session the server gives the same task again: what was trained for it is still good. */
 static void take_up(struct member *member, const struct task *task) {
-    const struct task *last = &member->task;
-    const bool same = task->phase == last->phase && task->round == last->round && task->attempt == last->attempt &&
-                      task->epoch == last->epoch;
+    const bool same = is_same_task(task, &member->task);
     member->trained = member->trained && same;
     member->counted = member->counted && same;
     member->hurried = false;
@@ -71,6 +104,7 @@ static bool count_task(struct member *member, const struct task *task) {
 
 static void work_on(struct member *member, const struct task *task) {
     const char *why = why_not(&member->device), *answer;
+    member->answer_due = 0;
     if (why != NULL) {
         decline(member, task, NOT_ELIGIBLE, why);
         member->ineligible = true;
@@ -84,21 +118,26 @@ static void work_on(struct member *member, const struct task *task) {
     if (!count_task(member, task)) {
         return;
     }
+    member->answer_due = member->deadline;
+    if (task->phase == TRAIN) {
+        begin_rest(member);
+    }
     const enum fetched fetched = fetch(member, task);
     if (fetched == NOT_GIVEN) {
+        member->answer_due = 0;
         decline(member, task, FAILED, "the server does not give the model");
     } else if (fetched == TOO_LATE) {
         fprintf(stderr, "round %" PRIu64 ": the model did not come in time\n", task->round);
     } else if (task->phase == EVALUATE) {
         const struct softmax received = working_copy(member);
         const struct score score = measure(&received, member->data.evaluation, member->data.evaluated);
-        answer = send_evaluation(member, task, &score);
+        answer = note_answer(member, send_evaluation(member, task, &score));
         fprintf(stderr, "round %" PRIu64 ": evaluation %s, accuracy %.3f\n", task->round, answer, score.accuracy);
     } else {
         member->trained = member->trained || train(member, task, &member->work);
-        member->rest_ends = (double)clock_now() + 1000 * member->job.rest_seconds;
+        begin_rest(member); /* it counts from the end of the training */
         if (member->trained) {
-            answer = send_update(member, task, &member->work);
+            answer = note_answer(member, send_update(member, task, &member->work));
             fprintf(stderr, "round %" PRIu64 ": update %s, %" PRIu64 " of %" PRIu64 " steps\n", task->round, answer,
                     member->work.done, member->work.planned);
         }
@@ -110,6 +149,7 @@ static int close_job(struct member *member, int status) {
     /* A job that has given this device neither a task nor a model does not use up one of its jobs. */
     const bool counts = status == COMPLETE || state_has_job(&member->state, member->job.uid);
     member->ended = true;
+    member->answer_due = 0;
     if (counts && !state_finish(&member->state, member->job.uid)) {
         fprintf(stderr, "%s: the end of the job cannot be recorded; check the free space\n", member->state.folder);
         return MISCONFIGURED;
@@ -144,10 +184,12 @@ static int finish(struct member *member, const struct end *end) {
 
 /* Leaves a job that is not for this device. The pauses keep growing until there is another job. */
 static int skip_job(struct member *member, const char *why) {
-    if (strcmp(member->skipped, member->job.uid) != 0) {
-        memcpy(member->skipped, member->job.uid, TEXT);
-        fprintf(stderr, "%s: %s; waiting for the next job\n", member->job.name, why);
+    const struct job *job = &member->job;
+    if (strcmp(member->skipped, job->uid) != 0) {
+        memcpy(member->skipped, job->uid, TEXT);
+        fprintf(stderr, "%s: %s; waiting for the next job\n", job->name[0] != 0 ? job->name : job->uid, why);
     }
+    member->uid_only = true;
     return BACK_OFF;
 }
 
@@ -157,12 +199,18 @@ static int join(struct member *member, struct slice welcome) {
     struct job *job = &member->job;
     const bool suitable = read_welcome(welcome, job) && (job->max_participations == 0 || state->folder != NULL);
     const bool same = strcmp(member->joined, job->uid) == 0;
+    member->offered = false;
     if (member->job_limit > 0) {
         if ((same && member->ended) || state_has_finished(state, job->uid)) {
             return skip_job(member, "this device has finished the job");
         }
         if (!state_has_job(state, job->uid) && state->jobs >= member->job_limit) {
             return COMPLETE; /* its last job was replaced before it ended */
+        }
+        if (!suitable && member->uid_only && strcmp(member->skipped, job->uid) != 0) {
+            member->offered = true;
+            member->uid_only = false;
+            return STAY_AWAY; /* a new job; the next session gets its whole Welcome */
         }
         if (!suitable) {
             return skip_job(member, unsuitable);
@@ -176,10 +224,18 @@ static int join(struct member *member, struct slice welcome) {
     }
     memcpy(member->joined, job->uid, TEXT);
     member->ended = false;
+    member->uid_only = false;
     member->trained = member->trained && same;
     member->counted = member->counted && same;
     member->longest = FIRST_PAUSE;
     member->logged[0] = 0;
+    member->interrupts_rest = is_resting(member);
+    if (!same || job->epoch != member->task.epoch) {
+        member->answer_due = 0; /* a restarted server no longer waits for the task */
+    }
+    if (member->interrupts_rest && !owes_answer(member)) {
+        return STAY_AWAY;
+    }
     return declare(member) ? GO_ON : DIAL_AGAIN;
 }
 
@@ -197,11 +253,23 @@ static bool is_new_cause(struct member *member, const char *text) {
     return differs;
 }
 
-static int begin_rest(struct member *member, double seconds) {
-    member->back = (double)clock_now() + 1000 * seconds;
-    if (seconds > 0 && !state_begin_rest(&member->state, seconds)) {
-        fprintf(stderr, "%s: cannot be written; a restart would end this rest\n", member->state.folder);
+/* Skips a job whose Welcome does not fit the inbox. The job's uid has to come from a session of its own. */
+static int skip_large_job(struct member *member) {
+    const char *const why = "its Welcome is larger than this client's 64 kB";
+    if (member->offered) {
+        member->offered = false;
+        return skip_job(member, why); /* `job` still has the answer of that session */
     }
+    if ((member->job_limit == 0 || member->uid_only) && is_new_cause(member, why)) { /* an older server sends it all */
+        fprintf(stderr, "the server's job: %s\n", why);
+    }
+    member->uid_only = member->job_limit > 0;
+    return member->job_limit > 0 ? BACK_OFF : MISCONFIGURED;
+}
+
+static int come_back(struct member *member, double seconds) {
+    member->back = (double)clock_now() + 1000 * seconds;
+    store_rest(member, seconds);
     return STAY_AWAY;
 }
 
@@ -213,7 +281,7 @@ static int accept_refusal(struct member *member, const struct end *refusal) {
         member->longest = LONGEST_ABSENCE; /* only another job can change the answer */
         return member->job_limit > 0 ? BACK_OFF : MISCONFIGURED;
     }
-    return refusal->seconds > 0 ? begin_rest(member, refusal->seconds) : BACK_OFF;
+    return refusal->seconds > 0 ? come_back(member, refusal->seconds) : BACK_OFF;
 }
 
 static int obey(struct member *member, enum kind kind, struct slice body) {
@@ -224,7 +292,17 @@ static int obey(struct member *member, enum kind kind, struct slice body) {
         return join(member, body);
     case TASK:
         read_task(body, &task);
+        if (member->interrupts_rest && is_resting(member) && !is_same_task(&task, &member->task)) {
+            member->answer_due = 0;
+            return STAY_AWAY;
+        }
         work_on(member, &task);
+        return GO_ON;
+    case CANCEL:
+        read_notice(body, &task);
+        if (task.round == member->task.round && task.attempt == member->task.attempt) {
+            member->answer_due = 0;
+        }
         return GO_ON;
     case FINISHED:
         read_finished(body, &end);
@@ -232,17 +310,17 @@ static int obey(struct member *member, enum kind kind, struct slice body) {
     case REFUSED:
         read_refused(body, &end);
         return accept_refusal(member, &end);
-    default: /* Cancel and WrapUp of what is over, and what a later version says */
+    default: /* WrapUp of what is over, and what a later version says */
         return GO_ON;
     }
 }
 
-/* Between tasks, a pool's device leaves if it is not eligible. A silo stays, and declares once it is eligible again. */
+/* Between tasks, a pool's device leaves if it has to rest or is not eligible. A silo stays, and declares once it is
+   eligible again. */
 static int check_eligibility(struct member *member) {
     if (member->in_pool) {
-        /* The server announces a rest only when the round closes. A device that leaves earlier begins it itself. */
-        const double rest = (member->rest_ends - (double)clock_now()) / 1000;
-        return member->ineligible || why_not(&member->device) != NULL ? begin_rest(member, rest) : GO_ON;
+        const bool has_to_rest = member->interrupts_rest && is_resting(member) && !owes_answer(member);
+        return has_to_rest || member->ineligible || why_not(&member->device) != NULL ? STAY_AWAY : GO_ON;
     }
     return member->ineligible && why_not(&member->device) == NULL && !declare(member) ? DIAL_AGAIN : GO_ON;
 }
@@ -256,6 +334,8 @@ static int converse(struct member *member) {
         const enum heard heard = session_hear(&member->session, IDLE, &kind, &body);
         if (heard == HEARD) {
             result = obey(member, kind, body);
+        } else if (heard == WELCOME_TOO_LONG) {
+            result = skip_large_job(member);
         } else {
             result = heard == ENDED ? DIAL_AGAIN : check_eligibility(member);
         }
@@ -269,10 +349,16 @@ int take_part(struct member *member) {
     int result = member->job_limit > 0 && state_is_used_up(&member->state, member->job_limit) ? COMPLETE : GO_ON;
     member->in_pool = is_pool_certificate(member->certificate);
     member->longest = FIRST_PAUSE;
-    member->back = (double)clock_now() + 1000 * state_rest_left(&member->state);
+    if (result == GO_ON) {
+        finish_stored_rest(member);
+    }
     while (result < 0) {
+        if (!owes_answer(member) && member->rest_ends > member->back) {
+            member->back = member->rest_ends;
+        }
         wait_until_ready(member);
-        result = session_begin(&member->session, &member->http, counts) ? converse(member) : DIAL_AGAIN;
+        const bool begun = session_begin(&member->session, &member->http, counts, member->uid_only);
+        result = begun ? converse(member) : DIAL_AGAIN;
         if (result == DIAL_AGAIN && is_new_cause(member, member->http.problem)) {
             fprintf(stderr, "no session (%s); reconnecting\n", member->http.problem);
         }

@@ -24,6 +24,8 @@ struct member {
     char joined[TEXT];       /* uid of the last job that this process has joined */
     bool ended;              /* that job has ended */
     char skipped[TEXT];      /* uid of the last job that it has not joined */
+    bool uid_only;           /* it waits for another job, so its next session asks only for the uid */
+    bool offered;            /* `job` has only the uid from such a session */
     char logged[TEXT];       /* the last cause of an outage that it has logged */
     /* The body of an upload. The model is trained where its data lie, and becomes the update there. */
     float upload[(BEFORE_DATA + MODEL_BYTES + DIGEST_BYTES + PADDING) / 4];
@@ -35,6 +37,8 @@ struct member {
     int longest;      /* milliseconds: the next pause between two sessions is shorter */
     double back;      /* no session begins before this time, on the clock of clock_now */
     double rest_ends; /* restSeconds after its last training, on the same clock */
+    bool interrupts_rest; /* this session serves only to answer an earlier session's task */
+    double answer_due; /* until when the server waits for the answer to `task`, on the same clock */
     struct task task; /* the last one, with what is known about it: */
     struct work work;
     double deadline;  /* on the clock of clock_now */

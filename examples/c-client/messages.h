@@ -16,7 +16,7 @@ enum { TEXT = 128 };
 /* Welcome: the job, where the model's tensors lie on the way down and up, and how to train. */
 struct job {
     char name[TEXT], uid[TEXT];
-    uint64_t seed;
+    uint64_t epoch, seed;
     struct places down, up;
     double epochs, batch, rate;
     uint32_t max_participations; /* 0: unlimited */
@@ -55,7 +55,7 @@ void read_refused(struct slice body, struct end *end);
 enum code read_ack(struct slice body, uint64_t *reason);
 uint64_t read_held(struct slice body); /* how many bytes of an update the server has */
 
-void write_hello(struct writer *to, bool counts_participations);
+void write_hello(struct writer *to, bool counts_participations, bool uid_only);
 void write_declare(struct writer *to, uint64_t examples, uint32_t participations_left);
 void write_decline(struct writer *to, const struct task *task, enum reason reason);
 void write_stored(struct writer *to);

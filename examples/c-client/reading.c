@@ -69,6 +69,9 @@ bool read_welcome(struct slice body, struct job *job) {
         case 4:
             copy(field.bytes, job->uid, TEXT);
             break;
+        case 5:
+            job->epoch = field.value;
+            break;
         case 6:
             job->seed = field.value;
             break;

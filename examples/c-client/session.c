@@ -12,7 +12,7 @@ static bool tell(struct session *session, const char *method, const struct write
                                  NO_CONTENT;
 }
 
-bool session_begin(struct session *session, struct http *http, bool counts_participations) {
+bool session_begin(struct session *session, struct http *http, bool counts_participations, bool uid_only) {
     uint8_t room[256];
     char name[NAME];
     struct writer hello = {.at = room, .room = sizeof room};
@@ -25,7 +25,7 @@ bool session_begin(struct session *session, struct http *http, bool counts_parti
         return false;
     }
     snprintf(session->path, sizeof session->path, "sessions/%s", name);
-    write_hello(&hello, counts_participations);
+    write_hello(&hello, counts_participations, uid_only);
     return tell(session, "PUT", &hello);
 }
 
@@ -58,6 +58,9 @@ enum heard session_hear(struct session *session, int milliseconds, enum kind *ki
         http_turn(session->http, milliseconds);
         if (question->running) {
             return SILENCE;
+        }
+        if (question->too_long) { /* asking again would not help */
+            return session->number == 1 ? WELCOME_TOO_LONG : ENDED;
         }
         if (question->status != OK && question->status != NO_CONTENT) {
             return lives_on(session, question->status) ? SILENCE : ENDED;

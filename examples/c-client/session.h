@@ -5,7 +5,7 @@
 #include "http.h"
 #include "messages.h"
 
-enum heard { SILENCE, HEARD, ENDED };
+enum heard { SILENCE, HEARD, ENDED, WELCOME_TOO_LONG };
 
 struct session {
     struct http *http;
@@ -18,8 +18,8 @@ struct session {
     size_t length;
 };
 
-/* Say Hello in a new session. */
-bool session_begin(struct session *session, struct http *http, bool counts_participations);
+/* Say Hello in a new session. `uid_only`: ask only for the job's uid. */
+bool session_begin(struct session *session, struct http *http, bool counts_participations, bool uid_only);
 bool session_say(struct session *session, const struct writer *message);
 
 /* The server's next message, if there is one within so many milliseconds. `body` holds until the next call. */

@@ -121,7 +121,7 @@ const char *send_update(struct member *member, const struct task *task, const st
     while (answer == NULL && may_repeat(member, task, &longest)) {
         answer = offer_update(member, task, work, held_of(member, task, work));
     }
-    return answer != NULL ? answer : "not delivered";
+    return answer;
 }
 
 const char *send_evaluation(struct member *member, const struct task *task, const struct score *score) {
@@ -133,5 +133,5 @@ const char *send_evaluation(struct member *member, const struct task *task, cons
     while (answer == NULL && may_repeat(member, task, &longest)) {
         answer = offer(member, "evaluations", written(&body));
     }
-    return answer != NULL ? answer : "not delivered";
+    return answer;
 }

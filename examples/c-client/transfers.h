@@ -10,7 +10,7 @@ enum fetched { FETCHED, TOO_LATE, NOT_GIVEN };
 /* Have the task's model in `member->model`. */
 enum fetched fetch(struct member *member, const struct task *task);
 
-/* Send the update; returns the server's answer in words. */
+/* Send a result; returns the server's answer in words, or NULL if it was not delivered. */
 const char *send_update(struct member *member, const struct task *task, const struct work *work);
 const char *send_evaluation(struct member *member, const struct task *task, const struct score *score);
 

@@ -47,6 +47,18 @@ static const char *find_obstacle(struct member *member, const char **subject) {
     return obstacle;
 }
 
+void finish_stored_rest(struct member *member) {
+    int64_t left = (int64_t)(1000 * state_rest_left(&member->state));
+    const int64_t latest_end = clock_now() + left;
+    if (left > 0) {
+        fprintf(stderr, "back in %.0f s\n", (double)left / 1000);
+    }
+    while (left > 0 && clock_now() < latest_end) {
+        sleep_until(member, (double)(clock_now() + (left < CHECK_INTERVAL ? left : CHECK_INTERVAL)));
+        left = (int64_t)(1000 * state_rest_left(&member->state));
+    }
+}
+
 void wait_until_ready(struct member *member) {
     const char *logged = NULL, *subject;
     if (member->back > (double)clock_now()) {

@@ -14,4 +14,7 @@ void wait_until_ready(struct member *member);
 /* Waits after a session that has failed, or that has found no job for this device. */
 void back_off(struct member *member);
 
+/* Waits out the rest of an earlier process. It keeps reading the wall clock, which may be behind after a boot. */
+void finish_stored_rest(struct member *member);
+
 #endif

@@ -8,12 +8,15 @@ static struct writer within(uint8_t room[INNER]) {
     return (struct writer){.at = room, .room = INNER};
 }
 
-void write_hello(struct writer *to, bool counts_participations) {
+void write_hello(struct writer *to, bool counts_participations, bool uid_only) {
     uint8_t room[INNER];
     struct writer hello = within(room);
     put_bytes(&hello, 1, (struct slice){(const uint8_t *)"\x01", 1}); /* version 1 of the protocol, packed */
     if (counts_participations) {
         put_text(&hello, 2, "counts-participations");
+    }
+    if (uid_only) {
+        put_text(&hello, 2, "job-uid-only");
     }
     put_text(&hello, 3, "umbel-c-example");
     put_bytes(to, HELLO, written(&hello));

@@ -124,17 +124,50 @@ async def test_a_restart_does_not_end_its_rest(bench: Bench) -> None:
         await stage.restart()
         await asyncio.to_thread(wait_for, lambda: bench.log.count("back in 86") == 2, "the rest to continue")
         assert not await stage.happens(stage.server.sessions.get(), QUIET_SECONDS)
+        (bench.state / "rest").write_text("0 86400")  # as if its clock had been corrected
+        await stage.join()
 
     await bench.play(script)
 
 
-async def test_it_rests_if_it_leaves_before_its_round_has_closed(bench: Bench) -> None:
+async def join_with_rest(stage: Scenario, epoch: int = 1) -> PlayedSession:
+    session = await stage.session()
+    await stage.welcome(session, (await stage.message(session, "hello")).hello, epoch=epoch, rest_seconds=86_400)
+    return session
+
+
+@pytest.mark.parametrize("cause", ["not eligible", "broken session"])
+async def test_it_rests_if_it_leaves_before_its_round_has_closed(bench: Bench, cause: str) -> None:
     async def script(stage: Scenario) -> None:
-        await stage.round(await stage.join(), 1)
-        bench.metered.touch()
+        session = await join_with_rest(stage)
+        await stage.round(session, 1)
+        if cause == "not eligible":
+            bench.metered.touch()
+        else:
+            session.end()
         await bench.wait_for_log("back in 86")
 
     await bench.play(script)
+
+
+@pytest.mark.parametrize("then", ["the task is repeated", "another task comes", "the server has restarted"])
+async def test_after_a_broken_session_it_returns_only_for_its_open_task(bench: Bench, then: str) -> None:
+    async def script(stage: Scenario) -> None:
+        session = await join_with_rest(stage)
+        stage.give(session, 1)
+        session.refuse("COME_BACK", 0.01)  # it arrives during the training
+        if then == "the server has restarted":
+            with pytest.raises(scenario.ClientFault, match="ended the session instead of sending declare"):
+                await join_with_rest(stage, epoch=2)
+        elif then == "another task comes":
+            stage.give(await join_with_rest(stage), 2)
+        else:
+            await stage.round(await join_with_rest(stage), 1)
+        await bench.wait_for_log("back in 86")
+        assert stage.server.updates.empty()
+        assert (bench.state / "rest").read_text().split()[1] == "86400.000"
+
+    await bench.play(script, "--pause", "200")
 
 
 async def test_a_task_that_a_new_session_repeats_is_counted_once(bench: Bench) -> None:
@@ -221,6 +254,28 @@ async def test_it_skips_a_job_with_other_tensors(bench: Bench) -> None:
         await finish_job(stage, await stage.join())  # the skipped job has not used up --jobs 1
         assert await exit_code(stage) == 0
         assert bench.log.count("its model is not softmax regression") == 1
+
+    await bench.play(script, "--jobs", "1")
+
+
+@pytest.mark.parametrize(("padding", "cause"), [(0, "its model is not softmax"), (70_000, "its Welcome is larger")])
+async def test_while_it_waits_for_another_job_it_asks_only_for_the_uid(bench: Bench, padding: int, cause: str) -> None:
+    async def answer(stage: Scenario, uid: str) -> bool:
+        """Plays a server with an unsuitable job. Returns whether the device has asked only for the uid."""
+        session = await stage.session()
+        uid_only = "job-uid-only" in (await stage.message(session, "hello")).hello.features
+        whole = pb.Welcome(job="default/other", job_uid=uid, config_json=" " * padding)
+        session.send(pb.ServerMessage(welcome=pb.Welcome(job_uid=uid) if uid_only else whole))
+        assert await stage.within(session.messages.get(), "the end of the session") is None
+        return uid_only
+
+    async def script(stage: Scenario) -> None:
+        expected = [False, True, False, True] if padding else [False, True, True]
+        assert [await answer(stage, "other") for _ in expected] == expected
+        assert await answer(stage, scenario.UID)
+        await finish_job(stage, await stage.join())
+        assert await exit_code(stage) == 0
+        assert bench.log.count(cause) == 1
 
     await bench.play(script, "--jobs", "1")
 

@@ -174,12 +174,19 @@ class Scenario:
         return session
 
     async def welcome(
-        self, session: PlayedSession, hello: pb.Hello, *, epoch: int = 1, noise_json: str | None = None
+        self,
+        session: PlayedSession,
+        hello: pb.Hello,
+        *,
+        epoch: int = 1,
+        noise_json: str | None = None,
+        rest_seconds: float = 0.0,
     ) -> pb.Declare:
         """Answers Hello, and returns the client's Declare.
 
         Args:
             noise_json: Replaces the job's differential privacy.
+            rest_seconds: Replaces ``pool.restSeconds``, which would keep a device away for the rest of a check.
         """
         subject = self._subject
         version = messages.common_version(hello.protocol_versions)
@@ -195,6 +202,7 @@ class Scenario:
             scalars=subject.strategy.scalars,
             features=hello.features,
         )
+        message.welcome.rest_seconds = rest_seconds
         if noise_json is not None:
             message.welcome.noise_json = noise_json
         session.send(message)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import logging
 import time
 from pathlib import Path
@@ -27,6 +28,7 @@ from umbel.wire.transport import TransportError
 
 from .eligibility_rules import WHY, Rules, Working
 from .fakes import EAGER, Adding, FakeServer, in_a_thread, member
+from .gated_client import Gated
 from .polling import TICK, until
 
 DAY = 86_400
@@ -126,6 +128,66 @@ async def test_leaving_before_the_round_closes_does_not_skip_the_rest(server, tm
             rules.reason = None
             await server.joined()
             assert rest.seconds_left() == 0
+
+
+async def join_with_rest(server, epoch=1):
+    session = await server.sessions.get()
+    welcome = server.welcome()
+    welcome.welcome.rest_seconds = DAY
+    welcome.welcome.epoch = epoch
+    session.say(welcome)
+    return session
+
+
+@pytest.mark.parametrize("then", ["the task is repeated", "another task comes", "the server has restarted"])
+async def test_after_a_broken_connection_it_returns_only_for_its_open_task(server, tmp_path, caplog, then):
+    caplog.set_level(logging.INFO)
+    app, rest = Gated(), Rest(tmp_path, "hub")
+    async with run_device(server, tmp_path, app, rest=rest):
+        session = await join_with_rest(server)
+        session.say(server.task(1))
+        await until(app.started.is_set)
+        assert rest.seconds_left() > DAY / 2
+        session.say(pb.ServerMessage(refused=pb.Refused(reason=pb.COME_BACK, seconds=TICK)))
+        session = await join_with_rest(server, epoch=2 if then == "the server has restarted" else 1)
+        assert rest.seconds_left() > DAY / 2
+        if then == "the task is repeated":
+            session.say(server.task(1))
+            app.gate.set()
+            assert (await server.updates.get())[0].round == 1
+        elif then == "another task comes":
+            session.say(server.task(2))
+        await until(lambda: "back in 86" in caplog.text)
+        app.gate.set()
+        assert (session.broken, server.sessions.empty(), server.updates.empty()) == (True, True, True)
+
+
+async def test_a_broken_connection_after_its_update_does_not_skip_the_rest(server, tmp_path, caplog):
+    caplog.set_level(logging.INFO)
+    app = Counting()
+    async with run_device(server, tmp_path, app):
+        session = await join_with_rest(server)
+        session.say(server.task(1))
+        await until(lambda: app.counts > 1)  # it counts again when the update is answered
+        session.end()
+        await until(lambda: "back in 86" in caplog.text)
+        assert server.sessions.empty()
+
+
+async def test_a_stored_rest_ends_when_a_clock_that_was_behind_is_corrected(tmp_path):
+    Rest(tmp_path, "hub", clock=lambda: 100 * DAY).begin(DAY)
+    readings = itertools.chain([0, 0, 0], itertools.repeat(102 * DAY))
+    async with asyncio.timeout(60):
+        await Rest(tmp_path, "hub", clock=lambda: next(readings)).wait(every=TICK)
+    assert next(readings) == 102 * DAY
+
+
+async def test_a_clock_that_stays_behind_repeats_a_rest_only_once(tmp_path):
+    Rest(tmp_path, "hub", clock=lambda: 100 * DAY).begin(TICK)
+    rest = Rest(tmp_path, "hub", clock=lambda: 0)
+    async with asyncio.timeout(60):
+        await rest.wait()
+    assert rest.seconds_left() == 0
 
 
 class Counting(Adding):

@@ -2,14 +2,18 @@
 
 The server counts every connected device as available. So a device that is not eligible, or has no data, stays away, and
 one that becomes so closes its session once it has answered its task.
+
+The server announces a rest only when the round has closed, and cannot recognize a device that has left before. So a
+device stores its rest as soon as it accepts a training. Until the rest is over, it opens a session only to answer an
+open task.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
-from typing import NoReturn
+import math
+from collections.abc import AsyncIterator, Awaitable, Callable
 
 from umbel.client.channel.process import CodeFault
 from umbel.client.connection.code_check import CodeCheck
@@ -72,14 +76,28 @@ class DeviceMember(TrainingMember):
         self._job_uid = job_uid
         self._backoff = backoff or DeviceBackoff()
         self._rest_seconds = 0.0
+        self._rest_ends = -math.inf  # on the loop's clock
+        self._interrupts_rest = False  # whether this session serves only to answer an earlier session's task
+        self._tasks.on_training = self._begin_rest
         self._is_storing = False
         self._explained_certificate = False
+
+    def _begin_rest(self) -> None:
+        self._rest_ends = asyncio.get_running_loop().time() + self._rest_seconds
+        if self._rest is not None:
+            self._rest.begin(self._rest_seconds)
+
+    def _rest_left(self) -> float:
+        return max(0.0, self._rest_ends - asyncio.get_running_loop().time())
 
     # ---- between sessions
 
     async def _until_ready(self) -> None:
-        if self._tasks.is_answering:  # the result of a task is still due, as `onLoss` says
+        if self._tasks.unanswered is not None:  # the result of a task is still due, as `onLoss` says
             return
+        if rest := self._rest_left():
+            log.info("%s", ComeBack(rest))
+            await asyncio.sleep(rest)
         await self._gate.wait_until_open()
         if self._code.examples and not self._tasks.keeps_work:
             await self._recount()
@@ -124,33 +142,44 @@ class DeviceMember(TrainingMember):
         self._job_uid = welcome.job_uid
         self._rest_seconds = welcome.rest_seconds
         self._explained_certificate = False
+        self._interrupts_rest = self._rest_left() > 0
+        self._tasks.check_epoch(welcome.epoch)  # a restarted server no longer waits for the task
         await super()._welcome(link, welcome)
+
+    async def _handle(self, link: Link, message: pb.ServerMessage) -> None:
+        if self._interrupts_rest and message.HasField("task") and self._rest_left():
+            running = self._tasks.unanswered
+            if running is None or not running.is_same(message.task):
+                self._tasks.drop()  # the server has moved on
+                raise StayAway
+        await super()._handle(link, message)
+
+    async def _finish(self, link: Link, finished: pb.Finished, messages: AsyncIterator[pb.ServerMessage]) -> None:
+        self._interrupts_rest = False
+        await super()._finish(link, finished, messages)
 
     async def _before_declaring(self) -> None:
         # The digests may be larger than the rest of Welcome, and are compared only once.
         if self._code_check and self._code_check.has_compared and COMPARES_CODE in self._optional_features:
             self._optional_features.remove(COMPARES_CODE)
         if await self._has_to_leave():  # loading the data may have taken long
-            self._leave_session()
+            raise StayAway
 
     async def _read_messages(self, link: Link) -> str | None:
         reading = asyncio.ensure_future(super()._read_messages(link))
         try:
             while not (await asyncio.wait({reading}, timeout=self._gate.every))[0]:
                 if self._link.is_up and await self._has_to_leave() and not reading.done():
-                    self._leave_session()
+                    raise StayAway
             return reading.result()
         finally:
             reading.cancel()
             await asyncio.gather(reading, return_exceptions=True)
 
-    def _leave_session(self) -> NoReturn:
-        """The server announces a rest only when the round has closed. A device that leaves earlier takes it itself."""
-        rest = self._tasks.trained_at + self._rest_seconds - asyncio.get_running_loop().time()
-        raise ComeBack(rest) if rest > 0 else StayAway
-
     async def _has_to_leave(self) -> bool:
         if not self._code.examples and not self._link.is_up:  # the server refuses a Declare without examples
+            return True
+        if self._interrupts_rest and self._tasks.unanswered is None and self._rest_left():
             return True
         is_unable = not self._code.examples or await self._gate.find_obstacle() is not None
         return is_unable and not self._tasks.is_answering and not self._is_storing

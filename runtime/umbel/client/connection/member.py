@@ -176,7 +176,7 @@ class Member(ABC):
             pause = self._rest.seconds_left()
             if pause:
                 log.info("%s", ComeBack(pause))
-                await asyncio.sleep(pause)
+                await self._rest.wait()
         while True:
             await self._until_ready()
             try:

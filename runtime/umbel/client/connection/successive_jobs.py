@@ -70,11 +70,12 @@ class SuccessiveJobs:
             DiskFault: The state cannot be written.
             TransportError: The address or the credentials cannot be used at all.
         """
-        pause = self._rest.seconds_left()
-        if pause:
-            log.info("%s", ComeBack(pause))
+        pause = 0.0
         while not self._ledger.is_done:
             await asyncio.sleep(pause)
+            if rest := self._rest.seconds_left():
+                log.info("%s", ComeBack(rest))
+                await self._rest.wait()
             await self._gate.wait_until_open()
             try:
                 uid = await self._ask_for_job()

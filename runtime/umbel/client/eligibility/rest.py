@@ -3,6 +3,8 @@ is started again has to know this itself."""
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import json
 import logging
 import time
@@ -12,6 +14,8 @@ from pathlib import Path
 from umbel.common.files import replace
 
 log = logging.getLogger("umbel.client")
+
+CHECK_SECONDS = 60.0
 
 
 class Rest:
@@ -26,12 +30,29 @@ class Rest:
         self._clock = clock
 
     def begin(self, seconds: float) -> None:
+        """Stores a pause, unless a longer one is stored."""
+        if seconds <= self.seconds_left():
+            return
         try:
             self._file.parent.mkdir(parents=True, exist_ok=True)
             record = {"server": self._server, "since": self._clock(), "seconds": seconds}
-            replace(self._file, json.dumps(record).encode())
+            replace(self._file, json.dumps(record).encode(), durable=True)
         except OSError as error:
             log.warning("%s cannot be written: %s; a restart would end this rest", self._file, error.strerror)
+
+    async def wait(self, every: float = CHECK_SECONDS) -> None:
+        """Returns when the stored pause is over.
+
+        A device may boot with a clock that is behind, so the clock is read again meanwhile. If it stays behind, the
+        pause is taken once more in full.
+        """
+        now = asyncio.get_running_loop().time
+        latest_end = now() + self.seconds_left()
+        while (left := min(self.seconds_left(), latest_end - now())) > 0:  # noqa: ASYNC110 - a clock has no event
+            await asyncio.sleep(min(left, every))
+        if self.seconds_left():
+            with contextlib.suppress(OSError):
+                self._file.unlink()
 
     def seconds_left(self) -> float:
         """Returns how much longer the device has to stay away.

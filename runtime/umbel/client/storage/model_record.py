@@ -27,7 +27,7 @@ def store_record(state: Path, record_json: str, shared: Mapping[str, Array], dat
     model = state / "model.safetensors"
     try:
         if not record_json:
-            log.info("the final model %s, and the devices of a pool get none", NO_RECORD)
+            log.debug("the final model %s, and the devices of a pool get none", NO_RECORD)
             write_record(model, None)
             return
         record = {**json.loads(record_json), "data": dict(data), "tensors": describe_tensors(shared)}

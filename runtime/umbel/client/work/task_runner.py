@@ -14,7 +14,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import math
 from collections.abc import Callable
 from dataclasses import replace
 
@@ -62,7 +61,7 @@ class TaskRunner:
         self._answering: asyncio.Task[None] | None = None  # runs `_answer` for it
         self._timers: list[asyncio.TimerHandle] = []
         self.named_timeout = 0.0  # the round's, as the server has last named it; 0 if it does not
-        self.trained_at = -math.inf  # the loop's time at which the last training ended
+        self.on_training: Callable[[], None] = lambda: None  # called when a training is accepted, and when it ends
         self._round_seconds = 0.0
         self._leaving = False
         self._repeating: asyncio.Task[None] | None = None  # sends a stored evaluation again
@@ -141,6 +140,12 @@ class TaskRunner:
     def is_answering(self) -> bool:
         """Whether the server still waits for this client's answer to a task."""
         return self._answering is not None and not self._answering.done()
+
+    @property
+    def unanswered(self) -> RunningTask | None:
+        """The task that is still open, and whose answer the server does not have yet."""
+        running = self._running
+        return running if running is not None and not running.closed and self.is_answering else None
 
     @property
     def keeps_work(self) -> bool:
@@ -323,6 +328,8 @@ class TaskRunner:
             return
         if not await self._protection.admits(running):
             return
+        if running.task.phase == pb.TRAIN:
+            self.on_training()
         work = running.work
         if work.call is None:
             # A dropped call may still read the buffer into which the model is fetched.
@@ -349,7 +356,7 @@ class TaskRunner:
         performing = self._code.perform(running)
         result = await (performing if self._guard is None else self._guard.watch(running, performing))
         if running.task.phase == pb.TRAIN:
-            self.trained_at = asyncio.get_running_loop().time()
+            self.on_training()
         running.work.was_stopped = running.work.stopping
         return result
 
