@@ -103,6 +103,7 @@ def test_a_job_by_hand(machines: Machines) -> None:
     told = {key for line in table.splitlines() if line[:1] == "|" for key in re.findall(r"`(\w+)`", line.split("|")[1])}
     unused = {"preparing", "initial", "gains"}  # this job has no spec.prepare, evaluation.initial or compareWith
     unused |= {"handedOver"}  # and it has not ended
+    unused |= {"queued", "paused", "devices"}  # it has no agents and no pool
     assert told - unused == (status(machines, "observer") or {}).keys()
 
     def complete() -> bool:

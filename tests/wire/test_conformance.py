@@ -154,5 +154,6 @@ async def test_the_client_in_python_does_everything_right(tmp_path: Path, scheme
 
 
 def test_every_refusal_has_a_check() -> None:
+    """The exception only answers a client's own request, and this server does not offer pausing."""
     promised = " ".join(check.promise for check in suite.CHECKS.values())
-    assert [name for name, number in pb.RefusalReason.items() if number and name not in promised] == []
+    assert [name for name, number in pb.RefusalReason.items() if number and name not in promised] == ["PAUSED"]
