@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 import yaml
 from docs.text import ROOT, blocks
-from examples.fleet import Fleet, RunningJob, run_two_jobs
-from examples.mixed import EXAMPLE, build
+from example_jobs.fleet import Fleet, RunningJob, run_two_jobs
+from example_jobs.mixed import EXAMPLE, build
 from umbel_cluster import images
 
 from .object_store import BUCKET, SECRET, serving

@@ -9,8 +9,7 @@ from pathlib import Path
 import pytest
 import statsmodels.formula.api as smf
 from analyses import penguins
-
-from .running import EXAMPLES, execute, umbel
+from example_jobs.running import EXAMPLES, execute, umbel
 
 pytestmark = pytest.mark.process
 

@@ -14,14 +14,13 @@ from pathlib import Path
 import numpy as np
 import pytest
 import xxhash
+from example_jobs.mixed import ARMHF, EXAMPLE, SANITIZERS, Federation, build, build_cpp, build_for_arm, federation
 from needs import tool_is_missing
 from process.harness import wait_for
 from safetensors.numpy import load_file
 from wire.lines import Shape, Shaped
 
 from umbel.wire import umbel_pb2 as pb
-
-from .mixed import ARMHF, EXAMPLE, SANITIZERS, Federation, build, build_cpp, build_for_arm, federation
 
 pytestmark = [pytest.mark.process, pytest.mark.system]
 

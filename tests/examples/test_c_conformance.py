@@ -9,14 +9,13 @@ from pathlib import Path
 import numpy as np
 import pytest
 from click.testing import CliRunner
+from example_jobs.mixed import EXAMPLE, SANITIZERS, build
 from process.harness import wait_for
 
 from umbel.cli.conformance import conformance_command
 from umbel.conformance import runner, suite
 from umbel.conformance.scenario import Scenario
 from umbel.wire import umbel_pb2 as pb
-
-from .mixed import EXAMPLE, SANITIZERS, build
 
 pytestmark = [pytest.mark.process, pytest.mark.system]
 ROWS = f"0 {' '.join(['1'] * 64)}\n1 {' '.join(['9'] * 64)}\n" * 50

@@ -9,6 +9,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from example_jobs.fleet import pool_spec
+from example_jobs.mixed import EXAMPLE, SANITIZERS, build
 from manifests import job_manifest
 from process.harness import wait_for
 
@@ -18,9 +20,6 @@ from umbel.conformance.scenario import Scenario
 from umbel.job import parse, resolve
 from umbel.wire import pki
 from umbel.wire import umbel_pb2 as pb
-
-from .fleet import pool_spec
-from .mixed import EXAMPLE, SANITIZERS, build
 
 pytestmark = [pytest.mark.process, pytest.mark.system]
 ROWS = f"0 {' '.join(['1'] * 64)}\n1 {' '.join(['9'] * 64)}\n" * 50

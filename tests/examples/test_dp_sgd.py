@@ -9,12 +9,11 @@ from pathlib import Path
 import numpy as np
 import pytest
 import yaml
+from example_jobs.running import EXAMPLES, complete
 from safetensors.numpy import load_file
 
 import umbel
 from umbel.sdk.context import Dataset
-
-from .running import EXAMPLES, complete
 
 pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("default")]
 

@@ -10,11 +10,10 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from example_jobs.running import EXAMPLES, Run, complete, umbel, with_silos
 from safetensors.numpy import load_file
 
 from umbel.job import load, resolve
-
-from .running import EXAMPLES, Run, complete, umbel, with_silos
 
 pytestmark = pytest.mark.process
 

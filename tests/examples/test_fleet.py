@@ -15,6 +15,8 @@ from typing import Any
 
 import pytest
 from cluster.scrape import Scrape
+from example_jobs.fleet import PATIENCE, SIZE, Fleet, RunningJob, pool_spec, run_two_jobs
+from example_jobs.mixed import EXAMPLE, NAME, build
 from manifests import job_manifest
 from process.harness import wait_for
 from umbel_cluster.ports import free_port
@@ -23,9 +25,6 @@ import umbel
 from umbel.rounds.members.presence import HOUR, Presence
 from umbel.rounds.members.virtual_pool import VirtualPool
 from umbel.wire import pki
-
-from .fleet import PATIENCE, SIZE, Fleet, RunningJob, pool_spec, run_two_jobs
-from .mixed import EXAMPLE, NAME, build
 
 pytestmark = [pytest.mark.process, pytest.mark.system]
 LONG_REST = 10**6  # seconds: nobody returns during the test

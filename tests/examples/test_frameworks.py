@@ -9,8 +9,7 @@ from pathlib import Path
 
 import pytest
 import yaml
-
-from .running import EXAMPLES, complete, execute, with_silos
+from example_jobs.running import EXAMPLES, complete, execute, with_silos
 
 pytestmark = pytest.mark.process
 

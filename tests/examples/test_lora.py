@@ -11,9 +11,8 @@ from pydoc_data.topics import topics
 import pytest
 import yaml
 from commands import umbel
+from example_jobs.running import EXAMPLES, complete, with_silos
 from export.exported import evaluate_without_umbel
-
-from .running import EXAMPLES, complete, with_silos
 
 FOLDER = EXAMPLES / "lora"
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-
-from .running import complete, umbel
+from example_jobs.running import complete, umbel
 
 pytestmark = pytest.mark.process
 
