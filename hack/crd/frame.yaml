@@ -55,7 +55,8 @@ spec:
             fieldPath: .metadata.name
           - rule: "!self.metadata.name.contains('.')"
             message: >-
-              is not a DNS label; use lower-case letters, digits and '-', beginning and ending with a letter or digit
+              is not a valid DNS label; use lower-case letters, digits and '-', beginning and ending with a letter
+              or digit
             fieldPath: .metadata.name
           properties:
             apiVersion:
