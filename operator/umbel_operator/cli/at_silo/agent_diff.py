@@ -129,7 +129,7 @@ def _compare(
             differences = report(old, new, LayerReader(_announce), within, list_all=list_all)
         except (MissingFromRegistryError, UnreviewableImageError) as error:
             if error.image == old_name:
-                raise CliError(f"{error}; specify another image to compare with using --against") from None
+                raise CliError(f"{error}; use --against to compare with another image") from None
             if isinstance(error, UnreviewableImageError):
                 remedy = "do not approve the job, and ask its author to rebuild it with buildah, podman or Docker"
                 raise CliError(f"{error}; {remedy}") from None
