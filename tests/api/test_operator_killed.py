@@ -295,8 +295,9 @@ def test_changes_while_no_operator_ran_are_corrected(api: Api, proxy: Proxy, ope
     proxy.reset()
     operator.start()
     until(lambda: {key: _asked(obj) for key, obj in made(api, "changed").items()} == before, "put right")
-    # On a slow machine the silos' agents, which do not run here, may be given up meanwhile: that is written too.
-    elsewhere = ("/federatedjobs/", "/silos/")
+    # On a slow machine the silos' agents, which do not run here, may be given up meanwhile. That changes the
+    # status, and an Event announces it.
+    elsewhere = ("/federatedjobs/", "/silos/", "/events")
     patched = [call.split("/")[-1] for call in proxy.calls if not any(kind in call for kind in elsewhere)]
     assert sorted(patched) == sorted([client["name"], "changed-server"])
     api.kubectl("delete", "fj", "changed", "--timeout=60s")
