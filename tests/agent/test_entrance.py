@@ -26,6 +26,7 @@ from agent.through_entrance import (
     join,
 )
 from cluster.two_clusters import unasked
+from local_runs import run_locally
 from safetensors.numpy import load_file
 from tunnels import HOST
 from umbel_cluster import charts
@@ -64,7 +65,7 @@ def by_umbel_run(job: Federation) -> dict[str, bytes]:
     for file in DIGITS.glob("*.py"):
         (folder / file.name).symlink_to(file)
     (folder / "job.yaml").write_text(yaml.safe_dump(job.manifest()))
-    subprocess.run([UMBEL, "run", folder, "--quiet", "-o", folder / "run"], check=True)
+    run_locally("run", folder, "--quiet", "-o", folder / "run")
     return bits(folder / "run/model.safetensors")
 
 

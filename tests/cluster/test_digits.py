@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import hashlib
-import os
-import subprocess
 from pathlib import Path
 
 import pytest
 import yaml
+from local_runs import run_locally
 
-from .two_clusters import GONE_SECONDS, ROOT, SILOS, UMBEL, Federation, Object
+from .two_clusters import GONE_SECONDS, ROOT, SILOS, Federation, Object
 
 pytestmark = pytest.mark.cluster
 
-ONE_THREAD = dict.fromkeys(("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS"), "1")
 RATE = yaml.safe_load((ROOT / "examples/digits/job.yaml").read_text())["spec"]["app"]["config"]["learningRate"]
 SCAFFOLD = {"name": "SCAFFOLD", "parameters": {"clientLearningRate": RATE}}
 
@@ -71,8 +69,7 @@ def _on_the_laptop(folder: Path, how: str) -> str:
     for module in ("client.py", "data.py"):
         (folder / module).write_text((ROOT / "examples/digits" / module).read_text())
     (folder / "job.yaml").write_text(yaml.safe_dump(manifest))
-    command = [UMBEL, how, folder / "job.yaml", "--out", folder / how, "--quiet"]
-    subprocess.run(command, check=True, env={**os.environ, **ONE_THREAD}, cwd=folder)
+    run_locally(how, folder / "job.yaml", "--out", folder / how, "--quiet")
     return f"sha256:{_sha256(folder / how / 'model.safetensors')}"
 
 

@@ -10,7 +10,6 @@ import json
 import os
 import shutil
 import signal
-import subprocess
 from base64 import b64decode
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -21,6 +20,7 @@ import pytest
 import yaml
 from charts.installed import SYSTEM, Installed, at_once
 from clusters import running
+from local_runs import run_locally
 from safetensors.numpy import load_file
 from tunnels import HOST, InspectingProxy
 from umbel_cluster import images
@@ -28,7 +28,7 @@ from umbel_cluster.cluster import Cluster
 from umbel_cluster.tools import installed
 
 from .scrape import Scrape
-from .two_clusters import UMBEL, Object
+from .two_clusters import Object
 
 pytestmark = pytest.mark.cluster
 
@@ -231,7 +231,7 @@ def finished(hub: Installed) -> list[str]:
 def by_umbel_run(job: str, folder: Path) -> dict[str, bytes]:
     shutil.copytree(WALLED, folder)
     (folder / "job.yaml").write_text(yaml.safe_dump(manifest(job)))
-    subprocess.run([UMBEL, "run", folder, "--quiet", "-o", folder / "run"], check=True)
+    run_locally("run", folder, "--quiet", "-o", folder / "run")
     return bits(folder / "run/model.safetensors")
 
 

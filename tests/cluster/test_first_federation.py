@@ -24,6 +24,7 @@ import numpy as np
 import pytest
 import yaml
 from clusters import running
+from local_runs import run_locally
 from process.harness import wait_for
 from safetensors.numpy import load_file
 from umbel_cluster import pip
@@ -32,7 +33,7 @@ from umbel_cluster.tools import installed
 from user_systemd import user_systemd
 
 from .registry import Registry
-from .two_clusters import ROOT, UMBEL
+from .two_clusters import ROOT
 
 pytestmark = pytest.mark.cluster
 
@@ -154,7 +155,7 @@ def by_umbel_run(study: Path, rows: Mapping[str, Path]) -> Path:
     job["spec"]["silos"] = [{"name": name, "dataset": name} for name in rows]
     (study / "local.yaml").write_text(yaml.safe_dump(job))
     data = [f"--data={name}={path}" for name, path in rows.items()]
-    subprocess.run([UMBEL, "run", study / "local.yaml", *data, "--out", study.parent / "local"], check=True)
+    run_locally("run", study / "local.yaml", *data, "--out", study.parent / "local")
     return study.parent / "local/model.safetensors"
 
 
