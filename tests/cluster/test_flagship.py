@@ -39,7 +39,7 @@ def test_the_server_knows_that_a_client_is_queued_at_its_site(silos: Mixed) -> N
         before_it.enter_context(occupied(silos.silos[CENTRES[0]]))
         digits = {"image": IMAGE, "client": "client:app", "config": DIGITS}
         with silos.job("queueing", members, digits) as job:
-            job.until(lambda j: "1 are queued at" in progress(j.status)["message"], "its server told")
+            job.until(lambda j: "1 silo is queued at" in progress(j.status)["message"], "its server told")
             assert not job.status.get("history"), "the quorum is of all"
             before_it.close()
             assert taken_in(job.first_round()) == len(members)

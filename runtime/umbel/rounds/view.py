@@ -274,7 +274,7 @@ def _explain_waiting(state: State, now: float) -> tuple[str, str]:
         gathering = now < transitions.gathering_ends_at(state)
         reason = reasons.WAITING_FOR_MEMBERS if gathering else reasons.QUORUM_NOT_CONNECTED
         queued = len(state.membership.queued())
-        waiting = f"; {queued} are queued at their sites" if queued else ""
+        waiting = f"; {describe_queued(queued)}" if queued else ""
         are = f"{member} is" if connected == 1 else f"{member}s are"
         paused = len(state.membership.queues.paused - state.membership.outside_quorum)
         also = f" and {paused} paused" if paused else ""

@@ -43,6 +43,13 @@ def test_without_a_quorum_the_message_counts_the_queued_members() -> None:
     assert of(play.join("s2"), do.OpenRound), "and with the third, nobody waits for the fourth"
 
 
+def test_the_message_counts_a_queued_member_that_cannot_complete_the_quorum() -> None:
+    play = Play()
+    play.join("s0")
+    queued(play, "s1")
+    assert play.engine.view(play.now).message == "1 silo is connected; a round needs 3; 1 silo is queued at its site"
+
+
 def test_a_member_that_has_left_the_queue_is_waited_for() -> None:
     """Its job starts, and its session is some seconds away."""
     play = Play()
