@@ -48,7 +48,8 @@ def test_nodes_without_a_route_out_train_also_while_the_agent_is_down(
         job.change(HPC, desiredState="Finished")
         job.await_condition(HPC, "Ready", "Finished")
         all_gone(job, cluster, agent)
+        # The killed agent's outlet ends with the job. The new agent starts its own at its next poll.
+        until(lambda: nodes.reaches(nodes.host, int(port)), "an outlet at the same port", agent.log)
         assert (agent.state_dir / "relay.port").read_text() == port
-        assert nodes.reaches(nodes.host, int(port))
         agent.end()
         until(lambda: not nodes.reaches(nodes.host, int(port)), "the outlet ends with the agent", agent.log)
