@@ -9,6 +9,7 @@ from xml.etree import ElementTree
 
 import pytest
 from commands import umbel as command
+from commands import umbel_notes
 from journeys.study import (
     BOTH,
     SILOS,
@@ -112,6 +113,13 @@ def test_a_silo_that_has_not_evaluated_is_not_blamed_on_the_trials(tmp_path: Pat
     edit_code(tmp_path, evaluates, evaluates + "        assert ctx.silo != 'west' or 'alone' in ctx.state_dir.parts\n")
     reasons = {gain["reason"] for gain in simulate(job).gains}
     assert reasons == {"4 silos have evaluated the last model, and 5 are needed"}
+
+
+def test_a_silo_without_examples_is_not_compared(tmp_path: Path) -> None:
+    job = write_study(tmp_path)
+    edit_code(tmp_path, "return 30", "return 0 if ctx.silo == 'west' else 30")
+    notes = umbel_notes("simulate", job, "--out", tmp_path / "run")
+    assert "west is not compared, since it failed to train alone: `num_examples` returned 0 for west, so" in notes
 
 
 def test_a_metric_that_one_silo_cannot_measure_is_not_blamed_on_the_trials(tmp_path: Path) -> None:

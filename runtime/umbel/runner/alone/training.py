@@ -147,8 +147,6 @@ def train_alone(
     baseline = create_simulator(app, plan, state, say, TrialMachines(brief=brief))
     assert isinstance(baseline, LocalBaseline)
     with contextlib.closing(baseline.clients):
-        if not baseline.panel:
-            raise ClientError(f"the job's code found no examples in the dataset {plan.dataset_of(plan.names[0])}")
         examples = baseline.clients.count(plan.names)[0]
         say(f"{examples} examples")
         min_examples = plan.job.spec.privacy.min_examples

@@ -40,7 +40,9 @@ class Census:
         empty = [silo for silo, count in zip(silos, counts, strict=True) if not count]
         self._empty.update(empty)
         if self._in_a_row >= MOST_IN_A_ROW or plan.population - len(self._empty) < (plan.job.spec.rounds.quorum or 1):
-            fault = f"`num_examples` returned 0 for {empty[0]}, and for {len(self._empty):,} clients in all"
+            fault = f"`num_examples` returned 0 for {empty[0]}"
+            if len(self._empty) > 1:
+                fault += f", and for {len(self._empty):,} clients in all"
             raise ClientError(f"{fault}, so too few clients are left for a round; check the data and its partition")
         self._complain(f"{empty[0]}: has no examples; such clients are excluded from training and evaluation")
         return counts
