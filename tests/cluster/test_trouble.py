@@ -28,7 +28,7 @@ def test_healthy_silos_continue_and_each_failure_is_reported(federation: Federat
             job.until(lambda j, s=silo, r=reason: j.ready(s).get("reason") == r, f"{reason}, in {silo}")
             in_the_job_too(job, silo, reason)
         assert "the job's code failed" in job.ready("silo-4")["message"]
-        job.until(lambda j: "the last one ended with exit status 7" in j.client_log("silo-4"), "more in the silo's log")
+        job.until(lambda j: "the last process ended with exit status 7" in j.client_log("silo-4"), "the logged cause")
         in_the_job_too(job, "elsewhere", "NoSuchSilo")
         job.until_round(1)
         assert "the job is not Complete" in federation.umbel("model", "get", "troubled", "-o", federation.folder / "m")

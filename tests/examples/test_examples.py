@@ -18,8 +18,9 @@ from umbel.job import load, resolve
 pytestmark = pytest.mark.process
 
 
+@pytest.mark.essential
 def test_every_example_is_run() -> None:
-    tests = "".join(path.read_text() for path in Path(__file__).parent.glob("*.py"))
+    tests = "".join(path.read_text() for path in Path(__file__).parents[1].glob("example*/*.py"))
     folders = {path.relative_to(EXAMPLES).parts[0] for path in EXAMPLES.rglob("job.yaml")}
     assert folders
     assert not {folder for folder in folders if f'EXAMPLES / "{folder}' not in tests}
