@@ -26,6 +26,7 @@ def test_a_capped_script_goes_on_and_one_that_has_ended_is_refused(run: Run) -> 
     assert outcome(run) == ("Complete", "ScriptsEnded")
 
 
+@pytest.mark.essential
 def test_a_run_that_gains_no_round_says_so_and_stays_complete(run: Run) -> None:
     assert run.start(looping("1"), "--rounds", "1").wait() == 0
     before, job = outcome(run), run.path / "job.yaml"

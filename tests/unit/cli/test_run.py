@@ -169,6 +169,12 @@ class TestRefusals:
     def test_options_that_exclude_each_other(self, arguments: tuple[str, ...]) -> None:
         assert invoke("run", *arguments).exit_code == 2
 
+    @pytest.mark.parametrize("option", ["--try-train", "--try-restart", "--link=10Mbit"])
+    def test_options_of_a_dry_run(self, option: str) -> None:
+        result = invoke("run", "job.yaml", option)
+        assert result.exit_code == 2
+        assert f"{option.partition('=')[0]} requires --dry-run" in result.output
+
     def test_report_of_a_directory_without_a_run(self, capsys: pytest.CaptureFixture[str]) -> None:
         assert "not a run directory" in said(capsys, "report", ".")
 

@@ -82,6 +82,13 @@ async def test_without_an_offer_the_client_stays_and_says_why_once(server, tmp_p
     assert caplog.text.count("does not pause") == 1
 
 
+def test_a_script_may_pause_once_a_restart_no_longer_repeats_its_epoch(tmp_path, monkeypatch):
+    monkeypatch.setenv(PAUSE_VARIABLE, "1")
+    for repeats in (True, False):
+        checkpoints.note_repeats_epoch(tmp_path, repeats=repeats)
+        assert checkpoints.repeats_epoch(tmp_path) is repeats
+
+
 async def test_a_script_stays_if_a_restart_would_repeat_its_epoch(server, tmp_path, caplog, monkeypatch):
     monkeypatch.setenv(PAUSE_VARIABLE, "1")
     checkpoints.note_repeats_epoch(tmp_path, repeats=True)

@@ -28,6 +28,14 @@ def test_a_damaged_file_means_no_rest(tmp_path: Path, content: str) -> None:
     assert Rest(tmp_path, "a").seconds_left() == 0
 
 
+async def test_a_clock_that_stays_behind_repeats_the_rest_only_once(tmp_path: Path) -> None:
+    Rest(tmp_path, "a", lambda: 1000).begin(0.01)
+    rest = Rest(tmp_path, "a", lambda: 0)
+    assert rest.seconds_left()
+    await rest.wait()
+    assert rest.seconds_left() == 0
+
+
 async def test_a_restart_does_not_end_it(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     server = FakeServer({"w": np.zeros(3, np.float32)})

@@ -60,6 +60,18 @@ def test_neither_declines_nor_repeats_end_the_job() -> None:
     assert play.reason == "AllRoundsCommitted"
 
 
+@pytest.mark.parametrize(("reason", "is_invited"), [("DECLINE_BUDGET_SPENT", False), ("DECLINE_ERROR", True)])
+def test_only_a_device_without_budget_is_not_invited_again(reason: str, is_invited: bool) -> None:
+    """The decline ends the attempt, and the other two devices are sent away."""
+    play = start()
+    join(play, 1, 2, 3, left=2)
+    play.decline("phones/1", reason=reason)
+    join(play, 4, 5, left=2)
+    play.wait(60)
+    later_cohorts = [sorted(opened.cohort) for opened in of(play.done, do.OpenRound)[1:]]
+    assert later_cohorts == ([phones(1, 4, 5)] if is_invited else [])
+
+
 def test_a_device_that_was_not_eligible_comes_back_with_its_own_count() -> None:
     play = start()
     join(play, 1, 2, 3, left=1)

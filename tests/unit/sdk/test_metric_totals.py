@@ -219,7 +219,7 @@ MASK = np.ones((1, 1, 4, 4))
         (lambda: metrics.dice_by_case(MASK, MASK[..., :3], num_classes=2), "the shapes are"),
         (lambda: metrics.dice_by_case(MASK, MASK / 2, num_classes=2), "convert scores to classes"),
         (lambda: metrics.iou_by_case(255 * MASK, MASK.repeat(2, 1), num_classes=2), "classes from 0 to 1"),
-        (lambda: metrics.iou_by_case(MASK, MASK, num_classes=2, label=2), "label is 2"),
+        (lambda: metrics.iou_by_case(MASK, MASK, num_classes=2, label=2), "label is 2; pass a class from 0 to 1,"),
         (lambda: metrics.iou_by_case(MASK, MASK, num_classes=0), "num_classes is 0"),
     ],
 )

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from umbel_operator import names
+from umbel_operator import common_labels, names
 
 from .world import World
 
@@ -79,3 +79,8 @@ def test_labels_cause_no_further_writes() -> None:
         counts.append([len(world.one_pass().actions) for _ in range(6)])
     assert counts[0] == counts[1]
     assert counts[1][0] > 0 == counts[1][-1]
+
+
+@pytest.mark.parametrize(("text", "labels"), [('{"team": "ml"}', TEAM), ("team=ml", {}), ("", {}), ("[]", {})])
+def test_a_damaged_annotation_has_no_labels(text: str, labels: dict[str, str]) -> None:
+    assert common_labels.from_annotation({"metadata": {"annotations": {common_labels.ANNOTATION: text}}}) == labels

@@ -42,6 +42,18 @@ def test_three_running_clients_are_not_always_enough(spec: dict[str, Any], enoug
     assert world.one_pass().turn.request.loading == enough
 
 
+@pytest.mark.parametrize(("denials", "lacks_members"), [(0, False), (1, False), (2, True)])
+def test_a_job_lacks_members_only_below_its_quorum(denials: int, lacks_members: bool) -> None:
+    world = gathering(dict.fromkeys(SILOS[:denials], "Denied"))
+    assert world.one_pass().turn.request.lacks_members == lacks_members
+
+
+def test_a_stalled_job_keeps_its_clients_if_no_other_job_waits() -> None:
+    world = gathering({})
+    observed = replace(world.observed(), queue=JobQueue({UID: world.plan().turn}))
+    assert reconcile(world.obj, observed, SETTINGS, world.now + STALL_SECONDS + 1).turn.stage == "Admitted"
+
+
 @pytest.mark.parametrize(("reason", "stage"), [("Preparing", "Admitted"), ("QuorumNotConnected", "Waiting")])
 def test_a_long_preparation_does_not_step_back_for_another_job(reason: str, stage: str) -> None:
     world, needs = gathering({}, reason, **PREPARED), {FIRST: frozenset({ANYTHING})}

@@ -60,6 +60,14 @@ async def test_a_training_in_progress_is_saved_and_not_counted_twice(tmp_path: P
     assert stored_totals(tmp_path) == TimeTotals(starts=1, ran=90, trained=90)
 
 
+def test_totals_that_cannot_be_saved_cause_one_warning(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    (tmp_path / time_totals.FILE).mkdir()
+    keeper = Timekeeper(tmp_path, Clock())
+    for _ in range(3):
+        keeper.save()
+        assert caplog.text.count("the job's times may be too low") == 1
+
+
 @pytest.mark.parametrize("text", ["", "[]", '{"starts": 1}', '{"starts": 1, "ran": NaN, "trained": 0, "evaluated": 0}'])
 def test_damaged_totals_are_ignored(text: str) -> None:
     assert time_totals.parse(text.encode()) is None
