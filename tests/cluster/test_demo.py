@@ -183,8 +183,9 @@ def check_an_authors_loop(shell: Shell) -> None:
 
 
 def count_reading_pods(shell: Shell) -> int:
-    scheduled = "kubectl get events --field-selector reason=Scheduled -o jsonpath='{..involvedObject.name}'"
-    return sum(name.startswith(POD_PREFIX) for name in set(shell.run(scheduled).split()))
+    """Counts pods by any of their Events. One that is started on the server's node is never scheduled."""
+    names = shell.run("kubectl get events -o jsonpath='{..involvedObject.name}'").split()
+    return sum(name.startswith(POD_PREFIX) for name in set(names))
 
 
 def prometheus_in(printed: str) -> str:
