@@ -21,7 +21,7 @@ class FlowerError(Unsupported):
         ...     umbel.flower.federate("no-such-folder")
         ... except umbel.flower.FlowerError as error:
         ...     print(error)
-        no-such-folder/pyproject.toml: No such file or directory; name the folder in which you call `flwr run`
+        no-such-folder/pyproject.toml: No such file or directory; specify the folder in which you call `flwr run`
     """
 
 
