@@ -4,6 +4,7 @@ server."""
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -51,6 +52,8 @@ async def test_a_dead_watch_fails_the_probe_and_a_missing_api_server_does_not(
 ) -> None:
     api.kubectl("create", "namespace", NAMESPACE)
     kube = Kube.from_kubeconfig(kubeconfig_for(proxy, tmp_path / "kubeconfig"))
+    # The API server's clock has whole seconds, so renewals in quick succession could have the same time.
+    monkeypatch.setattr(kube, "now", time.time)
     probed = Probed(kube)
     runner = await health.serve("127.0.0.1", 0, probed.heart.alive, lambda: b"")
     probed.url = "http://{}:{}".format(*runner.addresses[0])
