@@ -67,8 +67,10 @@ class Relay:
 
 
 def count_segments(connection: socket.socket) -> int:
-    info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 256)
-    return int(sum(struct.unpack_from("II", info, SEGMENTS_OFFSET)))
+    if sys.platform == "linux":
+        info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 256)
+        return int(sum(struct.unpack_from("II", info, SEGMENTS_OFFSET)))
+    raise SystemExit("--idle-bytes needs Linux, because it reads the kernel's count of TCP segments")
 
 
 async def measure_device(url: str, state: Path, options: Sequence[str], behavior: str) -> tuple[float, str]:
