@@ -160,7 +160,7 @@ async def test_an_ambiguous_layer_gives_one_escaped_message(
     log_in_with_podman(registry, home)
     images = Images()
     ambiguous = push(registry, images, images.image(layer(file("\x1b", "a"), file("\x1b", "b"))), f"Basic {LOGIN}")
-    with pytest.raises(CliError, match=r"cannot be reviewed.*; use --against to compare"):
+    with pytest.raises(CliError, match=r"cannot be reviewed.*; use --against to compare with another image$"):
         await silo.command("diff", "study", f"--against={ambiguous}")
     await silo.change_image("study", ambiguous)
     with pytest.raises(CliError, match=r"cannot be reviewed.*/\\x1b has two different entries; do not approve"):

@@ -97,7 +97,8 @@ def test_a_round_whose_steps_a_scaler_has_skipped_is_no_mistake(tmp_path: Path) 
     assert silo.steps[0] == Steps(done=0, planned=0)
     assert silo.steps[-1] == Steps(done=4, planned=4)
     assert silo.remarks == {"skipped steps"}
-    with pytest.raises(ScriptError, match=r"FedNova requires .*; if a GradScaler has skipped them all, lower its"):
+    advice = "FedNova requires optimizer steps; if a GradScaler has skipped them all, lower its init_scale"
+    with pytest.raises(ScriptError, match=advice):
         PlayedSilo(strategy="FedNova", watched=True, needs_steps=True).play(study, "lightning", "scaler")
 
 
