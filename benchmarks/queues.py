@@ -1,8 +1,8 @@
 """What queues and pauses cost a job across three HPC centers, on the real coordinator with a virtual clock.
 
-    python benchmarks/queues.py [COMMIT] [--seeds 10]
+    python benchmarks/queues.py [--seeds 10]
 
-Each job has 24 rounds, whose training can stop at any step. COMMIT runs the same jobs with the same queue waits.
+Each job has 24 rounds, whose training can stop at any step.
 
 - Long queues: a round takes an hour in each center, allocations end after four hours, and queue waits are exponential
   with a mean of eight hours. An evaluation takes a minute. Abandoned attempts never fail the job.
@@ -12,15 +12,10 @@ Each job has 24 rounds, whose training can stop at any step. COMMIT runs the sam
 from __future__ import annotations
 
 import argparse
-import json
-import os
-import subprocess
 import sys
-import tempfile
 from importlib import import_module
 from pathlib import Path
 from statistics import mean
-from typing import Any
 
 ROOT = Path(__file__).parents[1]
 MINUTE = 60.0
@@ -65,30 +60,16 @@ def play(case: int, seed: int) -> dict[str, float]:
     }
 
 
-def measure(runtime: Path, seeds: int) -> Any:
-    command = [sys.executable, __file__, "--seeds", str(seeds), "--worker"]
-    return json.loads(subprocess.check_output(command, env={**os.environ, "PYTHONPATH": str(runtime)}))
-
-
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("commit", nargs="?", default="d4062b39", help="the version to compare with; by default 0.9.0")
     parser.add_argument("--seeds", type=int, default=10, help="how many jobs to average over")
-    parser.add_argument("--worker", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
-    if options.worker:
-        jobs = [[play(case, seed) for seed in range(options.seeds)] for case in range(len(CASES))]
-        return print(json.dumps([{key: mean(job[key] for job in case) for key in case[0]} for case in jobs]))
-    with tempfile.TemporaryDirectory() as folder:
-        archive = subprocess.check_output(["git", "archive", options.commit, "runtime"], cwd=ROOT)
-        subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
-        earlier = measure(Path(folder, "runtime"), options.seeds)
-    print("| case | days | earlier | ratio | hours billed per hour trained | earlier | rounds with metrics | earlier |")
-    print("|---|---|---|---|---|---|---|---|")
-    for title, new, old in zip(CASES, measure(ROOT / "runtime", options.seeds), earlier, strict=True):
-        days = f"{new['days']:.2f} | {old['days']:.2f} | {new['days'] / old['days']:.2f}"
-        others = (f"| {new[key]:.2f} | {old[key]:.2f}" for key in ("billed", "evaluated"))
-        print("|", title, "|", days, *others, "|")
+    print("| case | days | hours billed per hour trained | rounds with metrics |")
+    print("|---|---|---|---|")
+    for case, title in enumerate(CASES):
+        jobs = [play(case, seed) for seed in range(options.seeds)]
+        means = (f"| {mean(job[key] for job in jobs):.2f}" for key in ("days", "billed", "evaluated"))
+        print("|", title, *means, "|", flush=True)
 
 
 if __name__ == "__main__":

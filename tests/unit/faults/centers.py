@@ -1,7 +1,7 @@
 """HPC centers on the virtual clock: the real coordinator, with queues, time limits, preemptions and pauses.
 
-The world also plays the agents and the operator, whose reports and wake-ups are late by up to `Cluster.lag`. It runs
-with the coordinator of release 0.9.0 too, for `benchmarks/queues.py`.
+The world also plays the agents and the operator, whose reports and wake-ups are late by up to `Cluster.lag`.
+`benchmarks/queues.py` prints what the queues cost.
 """
 
 from __future__ import annotations
@@ -20,8 +20,6 @@ from unit.faults.world import World
 from umbel.job import FederatedJob
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
-
-KNOWS_QUEUES = hasattr(ev, "Leaving")  # False for release 0.9.0
 
 
 @dataclass(frozen=True)
@@ -108,7 +106,7 @@ class Center:
 
     def _terminate(self) -> None:
         session = self.session
-        if session is not None and KNOWS_QUEUES:
+        if session is not None:
             self._world.reach(lambda server: server.feed(ev.Leaving(self.name, session, requeues=True)))
         self._wrap_up()
         self._later(1.0, self._end)
@@ -151,7 +149,7 @@ class Center:
             if self._tasks == tasks and self._task is None and session is not None:
                 self._world.reach(lambda server: server.feed(ev.PauseAsked(self.name, session)))
 
-        if self._cluster.pause_after is not None and KNOWS_QUEUES:
+        if self._cluster.pause_after is not None:
             self._later(self._cluster.pause_after, ask)
 
     def receive(self, message: Message) -> None:
@@ -237,8 +235,7 @@ class Centers(World):
         def silos_in(state: str) -> frozenset[str]:
             return frozenset(silo for silo, reported in self._reports.items() if reported == state)
 
-        if KNOWS_QUEUES:
-            self.reach(lambda server: server.feed(ev.RequeuingChanged(silos_in("requeuing"))))
+        self.reach(lambda server: server.feed(ev.RequeuingChanged(silos_in("requeuing"))))
         self.reach(lambda server: server.feed(ev.QueuedChanged(silos_in("queued"))))
 
     def _list_members(self) -> None:
