@@ -48,9 +48,10 @@ def rounds(megabytes: int) -> None:
             usages = [os.wait4(it.pid, 0)[2] for it in (server.process, *clients)]
             later = [it["seconds"] for it in server.history()[1:]]
         seconds = statistics.median(it["train"] + it["close"] + it["checkpoint"] for it in later)
-        cpu = sum(it.ru_utime + it.ru_stime for it in usages) / ROUNDS
+        cpu = sum(it.ru_utime + it.ru_stime for it in usages)
         found.append((seconds, cpu, usages[0].ru_maxrss / 1024, max(it.ru_maxrss for it in usages[1:]) / 1024))
-    for name, plain, masked in zip(("s a round", "CPU s a round", "server MiB", "silo MiB"), *found, strict=True):
+    names = ("s a round", f"CPU s of {ROUNDS} rounds and the start", "server MiB", "silo MiB")
+    for name, plain, masked in zip(names, *found, strict=True):
         print(f"4 × {megabytes} MB, {name}: {plain:.2f} plain, {masked:.2f} masked ({masked / plain:.2f} ×)")
 
 

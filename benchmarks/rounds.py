@@ -5,7 +5,8 @@
 Server and clients are the shipped processes with an echo workload (every client adds 1 to every value). ``s/round`` is
 the median of the rounds after the first, from the opening to the new model at the server; ``checkpoint`` (SHA-256,
 write, fsync) stands beside it. ``raw`` is the time for the same bytes down and up between the same number of
-processes over plain sockets. ``RSS`` is the server's peak, ``CPU s`` of all processes a round.
+processes over plain sockets. ``RSS`` is the server's peak, ``CPU s`` is that of the whole job: all rounds
+and all processes, with their start.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ class Figures:
     checkpoint: float
     raw: float
     rss: float  # MiB
-    cpu: float  # seconds a round
+    cpu: float  # seconds of the whole job
 
 
 def measure(case: Case, rounds: int, wire: str) -> Figures:
@@ -58,7 +59,7 @@ def measure(case: Case, rounds: int, wire: str) -> Figures:
     if len(records) != rounds:
         raise SystemExit(f"{len(records)} of {rounds} rounds: the run failed")
     later = [r["seconds"] for r in records[1:]]
-    cpu = sum(u.ru_utime + u.ru_stime for u in usages) / rounds
+    cpu = sum(u.ru_utime + u.ru_stime for u in usages)
     # In a process of its own, because Linux would count this process's peak memory as that of the next server.
     with ProcessPoolExecutor(1) as other:
         raw = other.submit(raw_copy, case.clients, case.megabytes * 1_000_000).result()
@@ -134,7 +135,7 @@ def main() -> None:
     wires = ["plain"] if options.plain else ["mTLS"] if options.tls else ["plain", "mTLS"]
     if options.http:
         wires = ["mTLS", "HTTPS"]
-    print("| clients × MB (tensors) | wire | s/round | × raw | checkpoint s | raw s | server RSS MiB | CPU s/round |")
+    print("| clients × MB (tensors) | wire | s/round | × raw | checkpoint s | raw s | server RSS MiB | CPU s, job |")
     print("|---|---|---|---|---|---|---|---|")
     seconds = {}
     for case in cases:
