@@ -3,10 +3,10 @@
     python benchmarks/overheads.py [--rounds N]
 
 First the time that engine, checks and sum need for a client whose training takes 0.1 ms. Then a client that computes
-for 5 ms, in one process, in two, and on a Dask cluster of two processes. Bare processes do the same arithmetic and
-nothing else: no simulation is faster, and two of them are less than twice as fast as one if the processor's cores share
-their power. The lines are measured in turns, a round each. The numbers are medians, also those of the ratios, which are
-taken within each turn.
+for 5 ms, in one process, in two, and on a Dask cluster of two processes. Bare processes do only the same arithmetic,
+with the same settings of the memory allocator. No simulation is faster, and two of them are less than twice as fast as
+one if the processor's cores share their power. The lines are measured in turns, a round each. The numbers are medians,
+also those of the ratios, which are taken within each turn.
 """
 
 from __future__ import annotations
@@ -33,6 +33,7 @@ from umbel.simulation.create_simulator import create_simulator
 from umbel.simulation.executors.machines import Machines
 from umbel.simulation.settings import prepare
 from umbel.simulation.simulator import Simulator
+from umbel.tensors import allocator
 
 HELPERS = Path(__file__).with_name("helpers")
 SHORT, LONG = (50, 12), (200, 25)  # sizes and steps of about 0.1 and 5 ms
@@ -90,7 +91,7 @@ def main() -> None:
     with (
         tempfile.TemporaryDirectory(prefix="umbel-bench-") as folder,
         distributed.LocalCluster(**local, silence_logs=40) as cluster,
-        ProcessPoolExecutor(2, get_context("spawn")) as processes,
+        ProcessPoolExecutor(2, get_context("spawn"), allocator.keep_freed_for_training) as processes,
     ):
         simulators = {
             ENGINE: simulator(SHORT, folder, Machines(source=source)),
