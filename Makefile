@@ -240,26 +240,17 @@ lint-elsewhere: .venv/.test  ## mypy targeting the newest Python and macOS; need
 
 ##@ Benchmarks
 
+BENCHMARKS = rounds.py 'rounds.py --http --only 4x100' 'lines.py --int8' 'devices.py --restart' virtual.py weeks.py \
+	queues.py overheads.py analytics.py masks.py adapters.py scripts.py second_device.py segmentation.py \
+	pooled_metrics.py dp_sgd.py slow_links.py entrance.py against_peers/versus.py
+
+# A benchmark that fails or misses its aim does not stop the later ones.
 bench: .venv/.frameworks  ## measure speed and memory; see docs/reference/performance.md
-	$(PY) benchmarks/rounds.py
-	$(PY) benchmarks/rounds.py --http --only 4x100
-	$(PY) benchmarks/lines.py --int8
-	$(PY) benchmarks/devices.py --restart
-	$(PY) benchmarks/virtual.py
-	$(PY) benchmarks/weeks.py
-	$(PY) benchmarks/queues.py
-	$(PY) benchmarks/overheads.py
-	$(PY) benchmarks/analytics.py
-	$(PY) benchmarks/masks.py
-	$(PY) benchmarks/adapters.py
-	$(PY) benchmarks/scripts.py
-	$(PY) benchmarks/second_device.py
-	$(PY) benchmarks/segmentation.py
-	$(PY) benchmarks/pooled_metrics.py
-	$(PY) benchmarks/dp_sgd.py
-	$(PY) benchmarks/slow_links.py
-	$(PY) benchmarks/entrance.py
-	$(PY) benchmarks/against_peers/versus.py
+	@trap 'exit 130' INT TERM HUP; failed=; \
+	for each in $(BENCHMARKS); do \
+		echo "==> benchmarks/$$each"; $(PY) benchmarks/$$each || failed="$$failed, $$each"; \
+	done; \
+	[ -z "$$failed" ] || { echo "==> failed, or missed an aim: $${failed#, }" >&2; exit 1; }
 
 bench-outcomes: .venv/.frameworks  ## measure the accuracy of each strategy, codec and mode with its defaults
 	$(PY) benchmarks/outcomes/outcomes.py
