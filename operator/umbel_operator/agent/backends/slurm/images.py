@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import secrets
 from collections.abc import Mapping
 from pathlib import Path
@@ -71,7 +72,7 @@ class ImagePulls:
         return ImageState(file, exists=exists, failed=failed)
 
     def start(self, action: PullImage) -> None:
-        """Starts the pull, unless it has been started."""
+        """Starts the pull, unless it has been started or the file exists."""
         if action.file.path not in self._tasks:
             self._tasks[action.file.path] = asyncio.create_task(self._pull(action))
 
@@ -80,10 +81,12 @@ class ImagePulls:
         self._tasks = {path: task for path, task in self._tasks.items() if not task.done()}
 
     async def _pull(self, action: PullImage) -> None:
-        logs.info("pulling an image", name=action.file.image)
-        warning = await pull(action.file, action.slurm, self._environment)
-        if warning:
-            logs.warning("failed to pull an image", error=warning)
-        else:
-            del self._tasks[action.file.path]
+        # The action may come from an observation made just before another pull of this file ended.
+        if not await asyncio.to_thread(os.path.exists, action.file.path):
+            logs.info("pulling an image", name=action.file.image)
+            warning = await pull(action.file, action.slurm, self._environment)
+            if warning:
+                logs.warning("failed to pull an image", error=warning)
+                return
             logs.info("pulled an image", name=str(action.file.path))
+        del self._tasks[action.file.path]

@@ -20,8 +20,11 @@ from unit.operator.agent.slurm_request import request
 from umbel_operator.agent.backends.local.actions import record_start
 from umbel_operator.agent.backends.slurm import backend as slurm_backend
 from umbel_operator.agent.backends.slurm.backend import SlurmBackend
+from umbel_operator.agent.backends.slurm.images import ImagePulls
 from umbel_operator.agent.backends.slurm.job import FORWARD_NOTICE
+from umbel_operator.agent.backends.slurm.jobs import ImageState, PullImage
 from umbel_operator.agent.settings.outlet import OutletSettings
+from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.storage import directory
 from umbel_operator.agent.storage.directory import StateDirectory
 from umbel_operator.agent.storage.image_files import ImageFile
@@ -148,12 +151,17 @@ def test_an_outlet_on_all_interfaces_is_reached_by_its_nodes_name(settings: dict
 # ---- images; tests/slurm/test_images.py has the real Apptainer
 
 
-async def submit_with_apptainer(tmp_path: Path, program: str, uid: str) -> str:
-    """Reconciles a client until it is submitted, and returns its batch script."""
+def site_with_apptainer(tmp_path: Path, program: str) -> SiteFile:
+    """Returns a site whose Apptainer is a shell program that adds a line to the file `calls` each time it runs."""
     apptainer = tmp_path / "apptainer"
     apptainer.write_text(f"#!/bin/sh\necho pull >>{tmp_path}/calls\n{program}\n")
     apptainer.chmod(0o755)
-    site = site_file(datasets={"named": {}}, slurm={"container": {"program": str(apptainer)}})
+    return site_file(datasets={"named": {}}, slurm={"container": {"program": str(apptainer)}})
+
+
+async def submit_with_apptainer(tmp_path: Path, program: str, uid: str) -> str:
+    """Reconciles a client until it is submitted, and returns its batch script."""
+    site = site_with_apptainer(tmp_path, program)
     wanted = client(job={"name": "digits", "namespace": "default", "uid": uid}, server=SERVER)
     state = StateDirectory(tmp_path)
     (tmp_path / "clients").mkdir(exist_ok=True)
@@ -177,6 +185,26 @@ def test_an_image_is_pulled_once_before_the_submission(tmp_path: Path) -> None:
         assert "docker://" not in script
     assert file.read_text() == f"docker://{client().image}\n"
     assert (tmp_path / "calls").read_text() == "pull\n"
+
+
+async def test_an_outdated_plan_pulls_an_image_again_only_if_it_was_removed(tmp_path: Path) -> None:
+    """A pull can end between a worker's observation and the action that the worker plans from it."""
+    slurm = site_with_apptainer(tmp_path, 'echo "$5" >"$4"').slurm
+    assert slurm is not None
+    file = ImageFile.of(tmp_path, client().image, "first")
+    pulls = ImagePulls({})
+
+    async def pulls_after_the_action() -> int:
+        before = asyncio.all_tasks()
+        pulls.start(PullImage(file, slurm))
+        await asyncio.gather(*asyncio.all_tasks() - before)
+        assert await pulls.observe(file) == ImageState(file, exists=True, failed=False)
+        return (tmp_path / "calls").read_text().count("pull")
+
+    assert await pulls_after_the_action() == 1
+    assert await pulls_after_the_action() == 1
+    file.remove()  # as `umbel agent prune` does
+    assert await pulls_after_the_action() == 2
 
 
 def test_the_compute_nodes_pull_an_image_that_the_agent_cannot(tmp_path: Path) -> None:
