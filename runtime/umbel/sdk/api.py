@@ -18,6 +18,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
+from umbel.common.contracts.failure_codes import FailureCode
 from umbel.errors import UmbelError
 from umbel.sdk.errors import ReturnError as ReturnError
 from umbel.tensors.layout import Array
@@ -49,6 +50,19 @@ class Unsupported(UmbelError):
 
 class Unsuitable(Unsupported):
     """The error for code that is incompatible with the job, whatever a silo's data. It ends a simulation at once."""
+
+
+class WrongResult(Unsuitable):
+    """The error for code whose model or metrics would differ from what it asks for. It fails the job.
+
+    Args:
+        code: All that leaves the silo.
+        detail: What only the silo's log and a local console show, such as the name of a tensor.
+    """
+
+    def __init__(self, code: FailureCode, detail: str = "") -> None:
+        super().__init__(f"{code.text}{f' ({detail})' if detail else ''}; {code.remedy}")
+        self.code = code
 
 
 class ScriptFailed(Unsupported):

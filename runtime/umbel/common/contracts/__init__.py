@@ -8,6 +8,7 @@ client_pause           how an agent and its client signal a pause
 closing_round          how a script tells the server which round's weights it sends last
 continued_job          where a server or client finds the state of the job that it continues
 exit_codes             the exit codes by which the agent and the operator decide about a restart
+failure_codes          why a silo fails a job rather than give a wrong result
 failure_report         what a silo may tell the hub about a failure
 gain_baselines         what makes a silo's trial a baseline for a job
 job_code               the digests by which a client and the server compare their code
