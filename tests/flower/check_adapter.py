@@ -89,7 +89,7 @@ def test_state_that_an_evaluation_changes_is_dropped_with_a_notice() -> None:
     client = federate(app, initial=lambda: model)
     client.evaluate(model, ctx)
     client.fit(model, ctx)
-    assert (ctx.state, [about for about, _ in call_of(ctx).report.remarks]) == ({}, ["context.state"])
+    assert (ctx.state, [remark.about for remark in call_of(ctx).report.remarks]) == ({}, ["context.state"])
 
 
 class Halving(strategies.FedAvg):

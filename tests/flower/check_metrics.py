@@ -69,7 +69,7 @@ def context() -> umbel.Context:
 def test_what_the_app_does_not_average_is_left_out_with_a_notice(make: Any) -> None:
     ctx = context()
     assert make().fit({"0": np.zeros(1)}, ctx).metrics == {"accuracy": 0.8, "other": 1.0}
-    notices = dict(call_of(ctx).report.remarks)
+    notices = {remark.about: remark.text for remark in call_of(ctx).report.remarks}
     assert notices.keys() == {"train epsilon", "train worst", "train correct", "train accuracy"}
     assert "is shown as a weighted mean" in notices["train accuracy"]
     assert "takes its maximum" in notices["train epsilon"]
@@ -79,7 +79,7 @@ def test_each_phase_has_its_own_function() -> None:
     client, ctx, model = legacy(evaluate_metrics_aggregation_fn=combined), context(), {"0": np.zeros(1)}
     assert client.evaluate(model, ctx).metrics == {"loss": 0.1, "accuracy": 0.8, "other": 1.0}
     assert client.fit(model, ctx).metrics == METRICS
-    assert "evaluate epsilon" in dict(call_of(ctx).report.remarks)
+    assert "evaluate epsilon" in [remark.about for remark in call_of(ctx).report.remarks]
 
 
 def test_declared_means_are_sent_without_a_trial_of_the_apps_function() -> None:

@@ -28,7 +28,7 @@ from umbel.client.storage.client_files import ClientFiles
 from umbel.common.contracts.failure_report import CODE, DATA, Failure
 from umbel.common.contracts.script_command import ScriptCommand
 from umbel.core import example_dp
-from umbel.core.caller import Caller, Unfinished
+from umbel.core.caller import Caller, Unfinished, describe_remark
 from umbel.core.participant import Participant
 from umbel.core.silo_state import State
 from umbel.core.task_batch import FailedCall, JoinedJob, Measurement, TaskBatch
@@ -101,6 +101,7 @@ class CheckedClient(Caller):
         rendezvous: str = "",
     ) -> None:
         super().__init__(job, buffers.working, follows=place.rank > 0)
+        self.may_fail_on_data = job.noise is None and not job.metric_rules.has_noise
         self._app = app
         self._info = info
         self._broadcast = buffers.broadcast
@@ -146,7 +147,7 @@ class CheckedClient(Caller):
         call = Call(job=self.job)
         number = _or_app_error("num_examples", lambda: self._app.num_examples(self.context("", call)))
         if isinstance(self._app, ScriptClient):
-            self.forward_remarks(self._info.silo, call.report)
+            _or_app_error("num_examples", partial(self.forward_remarks, self._info.silo, call.report))
         if number == 0 and allow_zero:
             return 0
         if number == 0 and ROLE_KEY in self.job.config:
@@ -313,7 +314,8 @@ class CheckedClient(Caller):
             self._notices.tell(notices.CODE, str(error))
         except BaseException:
             log.exception("the client's `finished` raised an exception; the model is stored anyway")
-        self.forward_remarks(self._info.silo, counter.report)
+        for remark in counter.report.remarks:  # the job has ended, so none can fail it
+            self.remark(self._info.silo, notices.MODEL, describe_remark(remark), remark.about)
         return path
 
     def _batch(self, task: TaskRequest, state: State) -> TaskBatch:

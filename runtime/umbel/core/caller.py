@@ -29,11 +29,12 @@ from umbel.core.task_batch import Bytes, FailedCall, JoinedJob, Measurement, Tas
 from umbel.core.training_notes import collect_notes
 from umbel.core.working_copy import WorkingCopy, kept_arrays
 from umbel.sdk import reported_metrics
-from umbel.sdk.api import Client, Done, Evaluation, ReturnError, Unsuitable, Update
+from umbel.sdk.api import Client, Done, Evaluation, ReturnError, Unsuitable, Update, WrongResult
 from umbel.sdk.call import Call
 from umbel.sdk.call_report import CallReport
 from umbel.sdk.context import Context, call_of
 from umbel.sdk.gradient_additions import GradientAdditions
+from umbel.sdk.reported_metrics import Remark
 from umbel.sdk.seeding import Seeds, seed_each, seeds_of
 from umbel.sdk.step_counter import StepCounter
 
@@ -75,6 +76,7 @@ class Caller(ABC):
     """
 
     in_place = False
+    may_fail_on_data = True  # false in a real silo under differential privacy; see `Remark.of_data`
     published: Mapping[str, float] = {}  # the last value of each metric, if the job has a script
     closing_round: int = 0  # 0 until the scripts' closing round is committed
 
@@ -166,8 +168,14 @@ class Caller(ABC):
 
     def forward_remarks(self, silo: str, report: CallReport) -> None:
         """Shows the notices that an adapter or a script has collected during a call."""
-        for about, text in report.remarks:
-            self.remark(silo, MODEL, text, about)
+        for remark in report.remarks:
+            self.handle_remark(silo, MODEL, remark)
+
+    def handle_remark(self, silo: str, kind: str, remark: Remark) -> None:
+        """Raises WrongResult for a remark with a code, unless privacy forbids that. Shows any other as a notice."""
+        if remark.code is not None and (self.may_fail_on_data or not remark.of_data):
+            raise WrongResult(remark.code, remark.text)
+        self.remark(silo, kind, describe_remark(remark), remark.about)
 
     def _store_update(
         self, update: Update, context: Context, batch: TaskBatch, index: int, trained: TrainedBatch
@@ -263,6 +271,9 @@ class Caller(ABC):
         seed_each(*seeds)
         counter = self.make_counter(1.0)
         evaluation = app.evaluate(*self.make_arguments(batch, index, counter))
+        for remark in counter.report.remarks:
+            if remark.code is not None:
+                self.handle_remark(silo, MODEL, remark)
         if self.follows:  # only the result of rank 0 is sent
             return Measurement(1, {})
         if not isinstance(evaluation, Evaluation):
@@ -313,12 +324,18 @@ class Caller(ABC):
         metrics, remarks = reported_metrics.valid_metrics(returned, self.job.ranges, method)
         if method == "evaluate" and not (metrics or remarks):
             remarks = [reported_metrics.NOTHING]
-        for about, text in remarks:
-            self.remark(silo, METRIC, f"{reported_metrics.name_source(method, returned)}: {text}", f"{method} {about}")
+        for remark in remarks:
+            text = f"{reported_metrics.name_source(method, returned)}: {remark.text}"
+            self.handle_remark(silo, METRIC, remark._replace(about=f"{method} {remark.about}", text=text))
         return metrics
 
     def _views(self, rows: Bytes | None, index: int) -> Mapping[str, Any] | None:
         return None if rows is None else self.job.model.views(row(rows, index))
+
+
+def describe_remark(remark: Remark) -> str:
+    """Returns the text of a notice, with the cause and remedy of its code."""
+    return remark.text if remark.code is None else str(WrongResult(remark.code, remark.text))
 
 
 def _differ(after: State, before: State) -> bool:

@@ -178,7 +178,7 @@ class ScriptModel:
         self.weights.set(arrays)
         if task.starts_from_file and not self.was_loaded():
             for remark in self.weights.compare_own_values():
-                self._client.remark(*remark)
+                self._client.send(remark)
         self._task_digest = self._client.task.digest
         self.loaded_digest = self.weights.digest()
 

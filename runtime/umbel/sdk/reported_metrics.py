@@ -15,6 +15,7 @@ from functools import lru_cache
 from itertools import accumulate
 from typing import Any, NamedTuple
 
+from umbel.common.contracts.failure_codes import FailureCode
 from umbel.errors import UmbelError
 from umbel.sdk.metric_kinds.registry import get_layout
 from umbel.sdk.pooled import MEAN, TOO_LARGE, Pooled
@@ -37,10 +38,17 @@ Ranges = Mapping[str, tuple[float, float]]  # (min, max) by name; infinite where
 
 
 class Remark(NamedTuple):
-    """A notice for the silo's log. ``about`` identifies it, so that it is shown once even if its numbers change."""
+    """A notice for the silo's log. ``about`` identifies it, so that it is shown once even if its numbers change.
+
+    With a ``code``, it fails the job when the call has returned, and ``text`` is the detail that stays in the silo.
+    ``of_data`` says that the check depends on the silo's data. Under differential privacy, such a remark fails only a
+    simulation or a trial, because a real silo's failure would reveal something that no budget covers.
+    """
 
     about: str
     text: str
+    code: FailureCode | None = None
+    of_data: bool = False
 
 
 NOTHING = Remark("nothing", "there are no metrics, so nothing is evaluated; return numbers by name, as a dict")

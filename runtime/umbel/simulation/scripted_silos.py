@@ -15,6 +15,7 @@ from pathlib import Path
 from umbel.client.environment.user_process import StartedBy
 from umbel.client.scripts.client import ScriptClient
 from umbel.common.contracts import job_states
+from umbel.core.caller import describe_remark
 from umbel.core.task_batch import FailedCall, JoinedJob, Measurement, TaskBatch
 from umbel.sdk.api import DoneAfterLateReport, FailedAfterLoop, ScriptFailed, Unsupported
 from umbel.sdk.call import Call
@@ -93,7 +94,7 @@ class ScriptedSilos(OneByOne):
             except Unsupported as error:
                 raise ClientError(f"{silo}: {error}") from error
             for remark in counter.report.remarks:
-                complain(f"{silo}: {remark.text}")
+                complain(f"{silo}: {describe_remark(remark)}")
 
     def close(self) -> None:
         for app in self._copies.values():

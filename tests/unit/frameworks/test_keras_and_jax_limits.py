@@ -203,7 +203,7 @@ def test_fednova_checks_an_optimizer_that_train_creates(kind, notices):
 def test_fednova_names_the_optimizer_that_it_assumes_of_jax(momentum, line):
     silo = Silo(JaxMomentum().app(), strategy="FedNova", strategy_parameters={"momentum": momentum})
     silo.train()
-    assert line in dict(silo.counter.report.remarks)["unchecked solver"]
+    assert line in {remark.about: remark.text for remark in silo.counter.report.remarks}["unchecked solver"]
 
 
 def test_a_state_that_evaluate_changes_stays_in_the_process_with_a_notice():

@@ -195,7 +195,7 @@ class KerasMetrics:
         """Returns the silo's metrics by keys such as ``val_loss``, given the ``values`` of Keras' own."""
         metrics, remarks = without_counts(values, model)
         for remark in remarks:
-            self._run.remark(*remark)
+            self._run.remark(remark.about, remark.text)
         for callback in self._callbacks:
             metrics.update(callback.function(model))
         return {f"val_{name}": value for name, value in metrics.items()}
