@@ -180,13 +180,15 @@ spec:
   message: cannot change under spec.prepare; delete the job and apply it again
   fieldPath: .silos
   reason: FieldValueForbidden
-- rule: "!has(self.privacy.differentialPrivacy) || self.rounds.total == oldSelf.rounds.total"
+- rule: >-
+    !has(self.privacy.differentialPrivacy)
+    || (has(self.rounds.total) ? self.rounds.total : 50) == (has(oldSelf.rounds.total) ? oldSelf.rounds.total : 50)
   message: cannot change under spec.privacy.differentialPrivacy; delete the job and apply it again
   fieldPath: .rounds.total
   reason: FieldValueForbidden
 - rule: >-
     !has(self.results.compareWith) || !('Alone' in self.results.compareWith || 'BestAlone' in self.results.compareWith)
-    || self.rounds.total == oldSelf.rounds.total
+    || (has(self.rounds.total) ? self.rounds.total : 50) == (has(oldSelf.rounds.total) ? oldSelf.rounds.total : 50)
   message: cannot change under the baselines Alone and BestAlone, as no trial would fit; delete the job and apply it again
   fieldPath: .rounds.total
   reason: FieldValueForbidden
@@ -296,10 +298,10 @@ spec.model.output.uri:
   reason: FieldValueForbidden
 
 spec.rounds:
-- rule: "!has(self.graceSeconds) || self.graceSeconds <= double(self.timeoutSeconds)"
+- rule: "!has(self.graceSeconds) || self.graceSeconds <= double(has(self.timeoutSeconds) ? self.timeoutSeconds : 600)"
   messageExpression: >-
     '%s is more than spec.rounds.timeoutSeconds (%d); use at most %d'.format([self.graceSeconds,
-    self.timeoutSeconds, self.timeoutSeconds])
+    has(self.timeoutSeconds) ? self.timeoutSeconds : 600, has(self.timeoutSeconds) ? self.timeoutSeconds : 600])
   fieldPath: .graceSeconds
 
 spec.rounds.stopWhen:

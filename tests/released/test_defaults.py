@@ -18,7 +18,7 @@ from safetensors.numpy import load_file
 from unit.operator.hub.world import World, started
 
 from umbel.job import load, parse, resolve
-from umbel.server.storage.checkpoint_store import has_earlier_defaults
+from umbel.server.storage.checkpoint_store import stored_settings
 from umbel_operator.agent.decisions.series import read_series
 from umbel_operator.agent.values import federatedclient
 from umbel_operator.agent.values.request import ApprovalRequest, request_of
@@ -131,8 +131,10 @@ def test_a_stored_run_keeps_its_momentum(old: Path, tmp_path: Path, strategy: st
     python(old, "-m", "umbel", "run", tmp_path / "job.yaml", "--out", run)
     python(None, "-m", "umbel", "run", "--resume", run, "--rounds", "2")
     assert load_file(run / "model.safetensors")["w"] == pytest.approx([MEAN + 1.9 * MEAN])
-    assert load(run / "job.yaml").defaults.earlier
-    assert has_earlier_defaults(run / "server/state/checkpoints"), "a server that is started by hand sees it too"
+    assert load(run / "job.yaml").defaults.release == ""
+    stored = stored_settings(run / "server/state/checkpoints")
+    assert stored is not None
+    assert "defaults" not in stored, "a server that is started by hand sees it too"
 
 
 @pytest.mark.parametrize(("strategy", "needed"), [("FedNova", "cap"), ("q-FedAvg", "clientLearningRate")])

@@ -27,6 +27,7 @@ from umbel.algorithms.scaffold import Scaffold
 from umbel.errors import described, place_of
 from umbel.manifest import strategies
 from umbel.manifest.errors import nearest
+from umbel.manifest.migration import migrate_strategy
 from umbel.tensors.layout import Layout
 
 if TYPE_CHECKING:
@@ -58,23 +59,19 @@ NAME = "spec.strategy.name"
 def with_forces(job: FederatedJob) -> FederatedJob:
     """Returns a resolved job with the defaults that were left to a class of the user's: the values of its `forces`, and
     otherwise the usual ones. Raises StrategyError."""
-    spec = job.spec
     name = job.spec.strategy.name
     if name in BUILT_IN:
         return job
     strategy_class = _import_class(name)
-    default = {**strategies.usual(earlier=job.defaults.earlier), **_forces_of(strategy_class)}
+    forces = _forces_of(strategy_class)
+    job = migrate_strategy(job, _base_of(strategy_class), {*forces, *strategy_class.defaults})
+    spec = job.spec
+    default = {**strategies.USUAL, **forces}
     weighting = spec.strategy.weighting or default["strategy.weighting"]
     partial = spec.rounds.partial_updates or default["rounds.partialUpdates"]
     selection = spec.rounds.selection or default["rounds.selection"]
-    parameters = dict(spec.strategy.parameters)
-    if job.defaults.earlier:
-        # A job of an earlier release keeps its base class's defaults of then, unless the user's class has its own.
-        earlier = _profile_of(strategy_class).earlier
-        inherited = {key: value for key, value in earlier.items() if key not in strategy_class.defaults}
-        parameters = inherited | parameters
     filled = {
-        "strategy": spec.strategy.model_copy(update={"weighting": weighting, "parameters": parameters}),
+        "strategy": spec.strategy.model_copy(update={"weighting": weighting}),
         "rounds": spec.rounds.model_copy(update={"partial_updates": partial, "selection": selection}),
     }
     return job.model_copy(update={"spec": spec.model_copy(update=filled)})
@@ -171,11 +168,14 @@ def _forces_of(strategy_class: type[Strategy]) -> Mapping[str, str]:
 
 def _profile_of(strategy_class: type[Strategy]) -> strategies.Profile:
     """Returns the parameters and settings of the nearest built-in base class, which a subclass has too."""
-    for base in strategy_class.__mro__:
-        for name, built_in in BUILT_IN.items():
-            if built_in is base:
-                return strategies.STRATEGIES[name]
-    return strategies.Profile("", {})
+    return strategies.STRATEGIES.get(_base_of(strategy_class), strategies.Profile("", {}))
+
+
+def _base_of(strategy_class: type[Strategy]) -> str:
+    """Returns the name of the nearest built-in base class; empty if there is none."""
+    return next(
+        (name for base in strategy_class.__mro__ for name, built_in in BUILT_IN.items() if built_in is base), ""
+    )
 
 
 def _import_class(name: str) -> type[Strategy]:

@@ -12,7 +12,6 @@ from umbel.manifest.fields.job import FederatedJob, Spec
 from umbel.manifest.fields.rounds import Evaluation, Rounds
 from umbel.manifest.fields.scalars import Part
 from umbel.manifest.merging import DATA_KEY, PREPARED
-from umbel.manifest.strategies import DEFAULTS_RELEASE
 
 MUTABLE = frozenset(
     {
@@ -32,6 +31,7 @@ MUTABLE = frozenset(
         "spec.silos",
     }
 )
+DEFAULTS = "defaults"  # the key of a job's record of its defaults
 _NOISE = "spec.privacy.differentialPrivacy"
 _WEIGHTS = "spec.strategy.weights"
 _PREPARE = "spec.prepare"
@@ -47,6 +47,8 @@ def _bounds(part: type[Part], field: str) -> tuple[int, int]:
     )
 
 
+# The edits that say, as 1 or 0, whether the manifest sets a field, with that field's name.
+PRESENCE = {"hasTotal": "total", "hasTimeout": "timeoutSeconds"}
 # The bounds of the numbers that may change while a server runs. Updates and quorum follow from the number of silos.
 EDIT_BOUNDS = {
     "total": _bounds(Rounds, "total"),
@@ -57,7 +59,13 @@ EDIT_BOUNDS = {
     "graceSeconds": (0, _bounds(Rounds, "timeout_seconds")[1]),
     "gatherSeconds": _bounds(Rounds, "gather_seconds"),
     "evaluationTimeoutSeconds": _bounds(Evaluation, "timeout_seconds"),
+    **dict.fromkeys(PRESENCE, (0, 1)),
 }
+
+
+def presence(rounds: Rounds) -> dict[str, int]:
+    """Returns the values of the edits in `PRESENCE`."""
+    return {"hasTotal": int(rounds.has_total), "hasTimeout": int(rounds.has_timeout)}
 
 
 def mutable_while_running(old: FederatedJob, new: FederatedJob) -> list[str]:
@@ -110,8 +118,8 @@ def state_settings(job: FederatedJob) -> dict[str, Any]:
         "spec.model.keep": _given(spec.model.keep),
         _NOISE: _given(noise),
     }
-    if not job.defaults.earlier:
-        settings["defaults"] = DEFAULTS_RELEASE
+    if job.defaults.release:
+        settings[DEFAULTS] = job.defaults.release
     if spec.strategy.weights is not None:  # a repeated sum with other weights could be solved for single updates
         settings[_WEIGHTS] = dict(spec.strategy.weights)
     if spec.test_silos:  # a silo that has trained the model is no external validation of it
@@ -142,7 +150,7 @@ def changed_since(stored: Mapping[str, Any], job: FederatedJob, *, continued: bo
     unset = dict.fromkeys((_WEIGHTS, _PREPARE, _TEST_SILOS, _INITIAL))
     present, stored = ({**unset, **settings} for settings in (state_settings(job), stored))
     present.setdefault("spec.data", None)  # a job may add names to a model that had none, but not drop them
-    free = (_NOISE, _INITIAL, _WEIGHTS, _TEST_SILOS) if continued else ()
+    free = (DEFAULTS, _NOISE, _INITIAL, _WEIGHTS, _TEST_SILOS) if continued else (DEFAULTS,)
     paths = [path for path in present if path in stored and path not in free]
     return [path for path in paths if present[path] != stored[path]]
 

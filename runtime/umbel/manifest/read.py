@@ -13,7 +13,8 @@ from pydantic import ValidationError
 
 from umbel.manifest.document import read
 from umbel.manifest.errors import Fault, JobError, kind, path_of, shown
-from umbel.manifest.fields.job import FederatedJob
+from umbel.manifest.fields.job import DEFAULTS_RELEASE, FederatedJob
+from umbel.manifest.migration import FIRST_DEFAULTS, migrate
 from umbel.manifest.pydantic_errors import faults_of
 from umbel.manifest.stored import changed_arguments, codes_with_leading_zeros
 from umbel.manifest.yaml_io import Dumper
@@ -23,33 +24,31 @@ MAX_DEPTH = 32  # even the user's own settings nest only about a third as deep
 
 def load(path: Path) -> FederatedJob:
     """Read the manifest at ``path``. Raises JobError, also for a file that cannot be read."""
-    if _is_of_a_run_without("sorted_config", path):
-        return _with_defaults_of(path, _validated(document(path)))  # its `config` keeps the original order
+    facts = _facts_of_run(path)
+    if facts and not facts.get("sorted_config"):
+        return migrate(_validated(document(path)), defaults_of(path))  # its `config` keeps the original order
     job = parse(document(path))
     faults = list(changed_arguments(path)) if job.spec.app.args else []
     if job.spec.analysis is not None:
         faults += codes_with_leading_zeros(path)
     if faults:
         raise JobError(faults)
-    return _with_defaults_of(path, job)
+    return migrate(job, defaults_of(path))
 
 
-def _with_defaults_of(path: Path, job: FederatedJob) -> FederatedJob:
-    return job.begun_earlier() if has_earlier_defaults(path) else job
+def defaults_of(path: Path) -> str:
+    """Returns the release whose defaults the manifest at ``path`` has. The copy in a run's folder has the run's."""
+    facts = _facts_of_run(path)
+    return str(facts.get("defaults", FIRST_DEFAULTS)) if facts else DEFAULTS_RELEASE
 
 
-def has_earlier_defaults(path: Path) -> bool:
-    """Whether this manifest is that of a run which began before 0.5."""
-    return _is_of_a_run_without("defaults", path)
-
-
-def _is_of_a_run_without(fact: str, path: Path) -> bool:
-    """Whether this manifest is the copy in the folder of a run that began before Umbel recorded this fact."""
+def _facts_of_run(path: Path) -> dict[str, Any]:
+    """Returns the run.json of the run in whose folder this manifest is the copy, or else nothing."""
     try:
         facts = json.loads(path.with_name("run.json").read_bytes())
-        return path.name == "job.yaml" and "uid" in facts and not facts.get(fact)
-    except (OSError, ValueError, TypeError, AttributeError):
-        return False
+    except (OSError, ValueError):
+        return {}
+    return facts if path.name == "job.yaml" and isinstance(facts, dict) and "uid" in facts else {}
 
 
 def parse(data: Mapping[str, Any]) -> FederatedJob:
@@ -113,7 +112,7 @@ def with_rounds(path: Path, total: int) -> tuple[FederatedJob, bytes]:
     """Returns the valid manifest at ``path`` with another number of rounds, and its text. Raises JobError."""
     manifest = document(path)
     manifest["spec"]["rounds"] = {**(manifest["spec"].get("rounds") or {}), "total": total}
-    job = _with_defaults_of(path, parse(manifest))
+    job = migrate(parse(manifest), defaults_of(path))
     return job, yaml.dump(manifest, Dumper=Dumper, sort_keys=False, allow_unicode=True).encode()
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from dataclasses import replace
 
 from umbel.common.contracts.absence_timeout import patience_seconds
 from umbel.manifest import strategies
@@ -12,6 +11,7 @@ from umbel.manifest.checks.privacy_conflicts import MEMBER
 from umbel.manifest.errors import JobError
 from umbel.manifest.fields.job import FederatedJob, Spec, Strategy
 from umbel.manifest.fields.rounds import EVALUATION_SECONDS, GATHER_SECONDS, Evaluation, Rounds
+from umbel.manifest.migration import record_partial_default
 from umbel.manifest.strategies import LEAST_THRESHOLD
 from umbel.manifest.traits import Trait
 
@@ -33,12 +33,10 @@ def resolve(job: FederatedJob, *, simulated: bool = False) -> FederatedJob:
     faults = check(job, simulated=simulated)
     if faults:
         raise JobError(faults)
-    job = job.record_given_parameters()
+    job = record_partial_default(job.record_given_parameters())
     spec = job.spec
-    rounds = _rounds(spec, earlier=job.defaults.earlier)
-    strategy = _strategy(spec, rounds, earlier=job.defaults.earlier)
-    if rounds.partial_updates != _partial_updates(spec, earlier=True):
-        job = job.with_defaults(replace(job.defaults, new_partial_default=True))
+    rounds = _rounds(spec)
+    strategy = _strategy(spec, rounds)
     metrics = tuple(released(spec).values())
     update = {"rounds": rounds, "evaluation": _evaluation(spec), "strategy": strategy, "metrics": metrics}
     return job.model_copy(update={"spec": spec.model_copy(update=update)})
@@ -91,7 +89,7 @@ def _evaluation(spec: Spec) -> Evaluation:
     return spec.evaluation.model_copy(update={"timeout_seconds": spec.evaluation.timeout_seconds or usual})
 
 
-def _rounds(spec: Spec, *, earlier: bool) -> Rounds:
+def _rounds(spec: Spec) -> Rounds:
     rounds = spec.rounds
     updates = rounds.updates or usual_updates(spec, len(spec.quorum_silos)) or None
     quorum = rounds.quorum
@@ -108,7 +106,7 @@ def _rounds(spec: Spec, *, earlier: bool) -> Rounds:
             "quorum": quorum,
             "over_selection": rounds.over_selection or _everybody(spec),
             "grace_seconds": grace,
-            "partial_updates": _partial_updates(spec, earlier=earlier),
+            "partial_updates": _partial_updates(spec),
             "selection": rounds.selection or _default(spec, "rounds.selection"),
         }
     )
@@ -119,46 +117,45 @@ def _everybody(spec: Spec) -> float | None:
     return float(len(spec.quorum_silos)) or None if strategies.has(spec.strategy.name, Trait.EVERY_UPDATE) else None
 
 
-def _partial_updates(spec: Spec, *, earlier: bool) -> str | None:
+def _partial_updates(spec: Spec) -> str | None:
     if spec.rounds.partial_updates:
         return spec.rounds.partial_updates
     strategy = strategies.STRATEGIES.get(spec.strategy.name)
     path = "rounds.partialUpdates"
+    decided = {**strategy.prefers, **strategy.forces} if strategy else {}
     if spec.privacy.secure_aggregation == "Everyone" and not (strategy and path in strategy.forces):
         return None if spec.app.program else "Refuse"
-    # A program has no updates. The value is in its terms all the same, and earlier servers refuse any other.
-    return _default(spec, path, earlier=earlier or bool(spec.app.program))
+    # A program has no updates. The value is in its terms all the same, and stored approvals depend on it.
+    default = _default(spec, path)
+    return "Rescale" if default and spec.app.program and path not in decided else default
 
 
-def _strategy(spec: Spec, rounds: Rounds, *, earlier: bool) -> Strategy:
+def _strategy(spec: Spec, rounds: Rounds) -> Strategy:
     strategy = spec.strategy
     usual = "Uniform" if MEMBER.holds(spec) else _default(spec, "strategy.weighting")
     return strategy.model_copy(
         update={
-            "parameters": strategy_parameters(spec, rounds, earlier=earlier),
+            "parameters": strategy_parameters(spec, rounds),
             "weighting": strategy.weighting or usual,
         }
     )
 
 
-def strategy_parameters(spec: Spec, rounds: Rounds, *, earlier: bool) -> dict[str, float]:
+def strategy_parameters(spec: Spec, rounds: Rounds) -> dict[str, float]:
     """Returns the strategy's parameters with their defaults.
 
     Args:
         rounds: The resolved settings of the rounds.
-        earlier: As in `Defaults`.
     """
-    defaults = _parameter_defaults(spec, rounds, earlier=earlier)
+    defaults = _parameter_defaults(spec, rounds)
     return strategies.complete(spec.strategy.name, {**defaults, **spec.strategy.parameters})
 
 
-def _parameter_defaults(spec: Spec, rounds: Rounds, *, earlier: bool) -> dict[str, float]:
+def _parameter_defaults(spec: Spec, rounds: Rounds) -> dict[str, float]:
     """Returns the defaults of the strategy's parameters that depend on the job."""
     profile = strategies.STRATEGIES.get(spec.strategy.name)
     if profile is None:
         return {}
-    if earlier:
-        return dict(profile.earlier)
     defaults = dict(profile.buffered) if rounds.mode == "Buffered" else {}
     quorum = rounds.quorum or 0
     is_small = quorum >= 3 and (rounds.updates or quorum) < 10
@@ -167,7 +164,7 @@ def _parameter_defaults(spec: Spec, rounds: Rounds, *, earlier: bool) -> dict[st
     return defaults
 
 
-def _default(spec: Spec, path: str, *, earlier: bool = False) -> str | None:
+def _default(spec: Spec, path: str) -> str | None:
     """Returns the default of the field at ``path`` below spec; None if a class of the user's decides on it.
 
     With secure aggregation or differential privacy the class cannot decide, because silos approve the settings before
@@ -175,7 +172,7 @@ def _default(spec: Spec, path: str, *, earlier: bool = False) -> str | None:
     """
     strategy = strategies.STRATEGIES.get(spec.strategy.name)
     if strategy:
-        return strategy.default(path, earlier=earlier)
+        return strategy.default(path)
     if spec.privacy.secure_aggregation or spec.privacy.differential_privacy:
-        return strategies.usual(earlier=earlier)[path]
+        return strategies.USUAL[path]
     return None

@@ -82,7 +82,6 @@ class Profile:
             give another value.
         papers_step: The name of a parameter that selects the paper's own step if it is not 0.
         buffered: The defaults of parameters in buffered mode, where they differ.
-        earlier: The defaults of parameters before 0.5, where they differ.
     """
 
     summary: str
@@ -92,11 +91,10 @@ class Profile:
     traits: tuple[Trait, ...] = ()
     papers_step: str = ""
     buffered: Mapping[str, float] = field(default_factory=dict)
-    earlier: Mapping[str, float] = field(default_factory=dict)
 
-    def default(self, path: str, *, earlier: bool = False) -> str:
-        """Returns the default of the field at ``path`` below spec under this strategy, or the one before 0.5."""
-        return {**usual(earlier=earlier), **self.prefers, **self.forces}[path]
+    def default(self, path: str) -> str:
+        """Returns the default of the field at ``path`` below spec under this strategy."""
+        return {**USUAL, **self.prefers, **self.forces}[path]
 
 
 def _rate(default: float | None) -> Parameter:
@@ -120,7 +118,6 @@ _UNIFORM = {"strategy.weighting": "Uniform"}
 _AS_IS = {"rounds.partialUpdates": "AsIs"}
 TRIM = Parameter(0.1, 0, 0.5, below=True)  # `resolve` raises this default for small rounds
 DEFAULT_STRATEGY = "FedAvg"
-DEFAULTS_RELEASE = "0.5"  # the last one that has changed a default. A new job's state records it, as "defaults".
 
 STRATEGIES: Mapping[str, Profile] = MappingProxyType(
     {
@@ -129,7 +126,6 @@ STRATEGIES: Mapping[str, Profile] = MappingProxyType(
             "FedAvg with momentum at the server (Hsu 2019).",
             {**_SERVER, "momentum": _decay(0.5)},
             buffered={"momentum": 0.2},  # stale updates act as momentum too
-            earlier={"momentum": 0.9},
         ),
         "DiLoCo": Profile(
             "Nesterov momentum at the server, and silos keep their optimizers: for long rounds (Douillard 2023).",
@@ -147,13 +143,11 @@ STRATEGIES: Mapping[str, Profile] = MappingProxyType(
             "Yogi as the server's optimizer (Reddi 2020).",
             _ADAPTIVE,
             traits=(Trait.ADAPTIVE_STEP,),
-            earlier={"serverLearningRate": 0.1},
         ),
         "FedAdam": Profile(
             "Adam as the server's optimizer (Reddi 2020).",
             _ADAPTIVE,
             traits=(Trait.ADAPTIVE_STEP,),
-            earlier={"serverLearningRate": 0.1},
         ),
         "FedProx": Profile(
             "A proximal term keeps local training near the global model, for non-IID data (Li 2020).",
@@ -173,7 +167,6 @@ STRATEGIES: Mapping[str, Profile] = MappingProxyType(
             _AS_IS,
             traits=(Trait.STEP_COUNTS, Trait.DECLARED_SOLVER),
             papers_step="cap",
-            earlier={"cap": 100.0},
         ),
         "q-FedAvg": Profile(
             "Fairness: silos with a higher loss get more weight (Li 2020).",
@@ -193,7 +186,6 @@ STRATEGIES: Mapping[str, Profile] = MappingProxyType(
             {**_SERVER, "trim": TRIM},
             _UNIFORM,
             traits=(Trait.SINGLE_UPDATES, Trait.DROPS_EXTREMES),
-            earlier={"trim": 0.1},
         ),
         "Krum": Profile(
             "Byzantine-robust: the one update that is closest to the others (Blanchard 2017).",
@@ -249,15 +241,6 @@ CHOICES = {
     "strategy.weighting": ("Examples", "Uniform"),
 }
 USUAL = {path: values[0] for path, values in CHOICES.items()}
-
-
-def usual(*, earlier: bool) -> Mapping[str, str]:
-    """Returns the defaults of the fields that a strategy may force.
-
-    Args:
-        earlier: Whether to return the defaults from before 0.5.
-    """
-    return {**USUAL, "rounds.partialUpdates": "Rescale"} if earlier else USUAL
 
 
 def has(name: str, trait: Trait) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from umbel.common.contracts.absence_timeout import patience_seconds
 from umbel.job import FederatedJob
+from umbel.manifest.changes import presence
 from umbel.manifest.fields.rounds import GATHER_SECONDS
 from umbel.manifest.resolve import least_quorum, usual_updates
 from umbel.privacy.terms import noise_of
@@ -47,6 +48,7 @@ class RoundSettings:
             "gatherSeconds": ev.UNSET if rounds.gather_seconds is None else float(rounds.gather_seconds),
             "evaluationTimeoutSeconds": float(evaluation_timeout),
             "suspend": float(spec.suspend),
+            **presence(rounds),
         }
         self._read_editable_values()
 
@@ -85,10 +87,12 @@ class RoundSettings:
         """Set the values that may be edited. No edit, not even a stored one, goes below the least quorum."""
         self.quorum = max(int(self._value("quorum")), self.least_quorum)
         self.total = int(self._value("total"))
+        self.has_total = bool(self._value("hasTotal"))
         self.active_deadline = self._value("activeDeadlineSeconds")
         self.suspended = bool(self._value("suspend"))
         self._updates = int(self._value("updates"))
         self.timeout = self._value("timeoutSeconds")
+        self.has_timeout = bool(self._value("hasTimeout"))
         self.grace = min(self._value("graceSeconds"), self.timeout)
         self.evaluation_timeout = self._value("evaluationTimeoutSeconds")
         self.patience = patience_seconds(self.timeout, is_pool=self._spec.pool is not None)

@@ -19,8 +19,7 @@ from umbel.common.contracts import job_states
 from umbel.common.files import replace
 from umbel.core.round_record import INITIAL_FILE
 from umbel.errors import CliError
-from umbel.manifest.read import has_earlier_defaults
-from umbel.manifest.strategies import DEFAULTS_RELEASE
+from umbel.manifest.read import defaults_of
 from umbel.report.energy import settings as energy
 from umbel.report.units import quoted
 from umbel.rounds.saved_state import RESUMED, WARNINGS
@@ -128,7 +127,7 @@ class RunDirectory:
         run.facts.versions = _installed_versions()
         run.facts.tables = dict(tables or {})
         run.facts.sorted_config = True
-        run.facts.defaults = "" if has_earlier_defaults(manifest) else DEFAULTS_RELEASE
+        run.facts.defaults = defaults_of(manifest)
         run.facts.ranks = ranks
         run.save()
         return run

@@ -22,6 +22,8 @@ from umbel.aggregation.strategy import StrategyError
 from umbel.common.contracts import exit_codes, job_states
 from umbel.job import JobError
 from umbel.manifest import preparation
+from umbel.manifest.changes import DEFAULTS
+from umbel.manifest.migration import FIRST_DEFAULTS, migrate
 from umbel.server import hardening
 from umbel.server.initial_model import InitialModelError
 from umbel.server.job_server import JobServer
@@ -29,7 +31,7 @@ from umbel.server.options import Options
 from umbel.server.programs.preparation import PreparationServer, keep_result, kept_result, result_of_model
 from umbel.server.programs.process import ProgramUnloadable
 from umbel.server.programs.server import ProgramServer
-from umbel.server.storage.checkpoint_store import FULL, CheckpointError, has_earlier_defaults
+from umbel.server.storage.checkpoint_store import FULL, CheckpointError, stored_settings
 from umbel.server.storage.model_uri import ModelUriError
 from umbel.server.storage.state_lock import StateInUse, StateLock, StateLocked
 from umbel.server.telemetry.tracing import TracingMissing
@@ -83,8 +85,9 @@ def _may_pass(error: Exception) -> bool:
 
 async def _run(options: Options) -> int:
     job = manifest.load(options.job)
-    if has_earlier_defaults(options.state / "checkpoints"):
-        job = job.begun_earlier()
+    stored = stored_settings(options.state / "checkpoints")
+    if stored is not None:
+        job = migrate(job, stored.get(DEFAULTS, FIRST_DEFAULTS))
     job = manifest.resolve(job)
     lock = StateLock(options.state)
     loop = asyncio.get_running_loop()

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from umbel.common.contracts import job_states
 from umbel.common.contracts.silo_rows import SiloRow
+from umbel.manifest.changes import PRESENCE
 from umbel.provenance.digest import describe_stored_tensors
 from umbel.provenance.origin import Origin, write_origin
 from umbel.provenance.record import build_record, narrow_record, read_history
@@ -67,7 +68,7 @@ class ModelRecords:
 
     async def finish(self, ended: View, edits: Mapping[str, float], model: Path) -> None:
         """Completes the origin. The outcome is saved at once, because the digest of a large model takes a while."""
-        edits = {name: value for name, value in edits.items() if name != "suspend" and value != UNSET}
+        edits = {name: value for name, value in edits.items() if name not in ("suspend", *PRESENCE) and value != UNSET}
         self._origin = replace(self._with_ending(ended), edits=edits)
         self.save()
         try:

@@ -11,7 +11,7 @@ from typing import Any, Protocol
 from umbel.common.contracts import job_states
 from umbel.common.contracts.pinned_keys import PinnedKeys
 from umbel.job import Fault, JobError
-from umbel.manifest.changes import EDIT_BOUNDS
+from umbel.manifest.changes import EDIT_BOUNDS, PRESENCE
 from umbel.manifest.fields.config import Settings
 from umbel.rounds import events as ev
 from umbel.rounds.view import View
@@ -21,7 +21,7 @@ from umbel.server.telemetry.publication import Publication
 
 STAY_SECONDS = 60.0  # how long one request to stay holds; an operator repeats it with each reading of the status
 # The field that was edited, by the name of the number that changed.
-EDITED_FIELDS = {name: name for name in EDIT_BOUNDS} | {"updates": "silos", "quorum": "silos"}
+EDITED_FIELDS = {name: name for name in EDIT_BOUNDS} | {"updates": "silos", "quorum": "silos"} | PRESENCE
 
 
 class ControlledEngine(Protocol):

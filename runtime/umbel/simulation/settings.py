@@ -306,7 +306,7 @@ def _build_plan(job: FederatedJob, settings: SimulationSettings, given: Spec) ->
         privacy = privacy.model_copy(update={"min_examples": 1})
     rounds = rounds.model_copy(update=changed)
     seed = spec.seed if settings.seed is None else settings.seed
-    parameters = strategy_parameters(given, rounds, earlier=job.defaults.earlier)
+    parameters = strategy_parameters(given, rounds)
     strategy = spec.strategy.model_copy(update={"parameters": parameters})
     changed = {"rounds": rounds, "strategy": strategy, "seed": seed, "privacy": privacy}
     job = job.model_copy(update={"spec": spec.model_copy(update=changed)}).over()

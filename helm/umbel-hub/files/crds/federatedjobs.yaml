@@ -236,14 +236,16 @@ spec:
               message: cannot change under spec.prepare; delete the job and apply it again
               fieldPath: .silos
               reason: FieldValueForbidden
-            - rule: '!has(self.privacy.differentialPrivacy) || self.rounds.total == oldSelf.rounds.total'
+            - rule: '!has(self.privacy.differentialPrivacy) || (has(self.rounds.total) ? self.rounds.total
+                : 50) == (has(oldSelf.rounds.total) ? oldSelf.rounds.total : 50)'
               message: cannot change under spec.privacy.differentialPrivacy; delete the job and apply
                 it again
               fieldPath: .rounds.total
               reason: FieldValueForbidden
             - rule: >-
                 !has(self.results.compareWith) || !('Alone' in self.results.compareWith || 'BestAlone'
-                in self.results.compareWith) || self.rounds.total == oldSelf.rounds.total
+                in self.results.compareWith) || (has(self.rounds.total) ? self.rounds.total : 50) == (has(oldSelf.rounds.total)
+                ? oldSelf.rounds.total : 50)
               message: cannot change under the baselines Alone and BestAlone, as no trial would fit; delete
                 the job and apply it again
               fieldPath: .rounds.total
@@ -944,7 +946,7 @@ spec:
               fieldPath: .results.bySilo
             - rule: >-
                 !((size(self.silos) > 0 && size(self.silos.filter(s, has(s.role) && s.role == 'Evaluate'))
-                == size(self.silos)) && (self.rounds.total > 0))
+                == size(self.silos)) && (!has(self.rounds.total) || self.rounds.total > 0))
               message: 'a number above 0 is incompatible with spec.silos[].role: Evaluate in every silo,
                 as no silo trains; use 0 to evaluate spec.model.initial'
               fieldPath: .rounds.total
@@ -991,7 +993,8 @@ spec:
               message: continuing a job is incompatible with spec.results.compareWith, whose baselines
                 begin at the initial model; remove one of them
               fieldPath: .continueFrom
-            - rule: '!(has(self.results.compareWith) && (self.rounds.total == 0))'
+            - rule: '!(has(self.results.compareWith) && (has(self.rounds.total) && self.rounds.total ==
+                0))'
               message: 0 is incompatible with spec.results.compareWith, which needs a trained model; use
                 1 or more
               fieldPath: .rounds.total
@@ -1041,6 +1044,12 @@ spec:
                 with spec.continueFrom
               reason: FieldValueForbidden
               fieldPath: .continueFrom
+            - rule: 'has(self.preflight) ? has(oldSelf.preflight) && self.preflight == oldSelf.preflight
+                : !has(oldSelf.preflight)'
+              message: cannot change once the job exists; apply a new job, which may continue this one
+                with spec.continueFrom
+              reason: FieldValueForbidden
+              fieldPath: .preflight
             - rule: 'has(self.tracking) ? has(oldSelf.tracking) && self.tracking == oldSelf.tracking :
                 !has(oldSelf.tracking)'
               message: cannot change once the job exists; apply a new job, which may continue this one
@@ -1601,9 +1610,8 @@ spec:
                               minLength: 1
                               maxLength: 128
                             robust:
-                              description: Report robust (sandwich, HC0) standard errors.
+                              description: 'Report robust (sandwich, HC0) standard errors. Default: false.'
                               type: boolean
-                              default: false
                             adjustForSilo:
                               description: Each silo fits its own intercept, and keeps it.
                               type: boolean
@@ -2756,24 +2764,20 @@ spec:
                   name: FedAvg
                   parameters: {}
               preflight:
-                description: Before round 1, each silo loads its data, and tries a few steps and an evaluation.
+                description: 'Before round 1, each silo loads its data, and tries a few steps and an evaluation.
                   If that fails in a silo, the job fails at once. It has no effect on a simulation, an
-                  analysis, a program, a pool, or a job that continues another one.
+                  analysis, a program, a pool, or a job that continues another one. Default: false.'
                 type: boolean
-                default: false
-                x-kubernetes-validations:
-                - rule: self == oldSelf
-                  message: cannot change once the job exists; apply a new job, which may continue this
-                    one with spec.continueFrom
-                  reason: FieldValueForbidden
               rounds:
                 description: The rounds of the job.
                 type: object
                 x-kubernetes-validations:
-                - rule: '!has(self.graceSeconds) || self.graceSeconds <= double(self.timeoutSeconds)'
+                - rule: '!has(self.graceSeconds) || self.graceSeconds <= double(has(self.timeoutSeconds)
+                    ? self.timeoutSeconds : 600)'
                   messageExpression: >-
                     '%s is more than spec.rounds.timeoutSeconds (%d); use at most %d'.format([self.graceSeconds,
-                    self.timeoutSeconds, self.timeoutSeconds])
+                    has(self.timeoutSeconds) ? self.timeoutSeconds : 600, has(self.timeoutSeconds) ? self.timeoutSeconds
+                    : 600])
                   fieldPath: .graceSeconds
                 - rule: 'has(self.updates) ? has(oldSelf.updates) && self.updates == oldSelf.updates :
                     !has(oldSelf.updates)'
@@ -2806,12 +2810,11 @@ spec:
                   fieldPath: .selection
                 properties:
                   total:
-                    description: Number of rounds to commit. With 0, the job only evaluates the initial
-                      model.
+                    description: 'Number of rounds to commit. With 0, the job only evaluates the initial
+                      model. Default: 50.'
                     type: integer
                     minimum: 0
                     maximum: 100000
-                    default: 50
                     format: int64
                   mode:
                     description: With Buffered, silos that are still training when a round closes continue,
@@ -2839,13 +2842,12 @@ spec:
                     maximum: 10000
                     format: int64
                   timeoutSeconds:
-                    description: Time from the opening of a round to its deadline. An absent silo is waited
-                      for about one round, and at most this long. Raising it extends the open round; lowering
-                      it applies from the next one.
+                    description: 'Time from the opening of a round to its deadline. An absent silo is
+                      waited for about one round, and at most this long. Raising it extends the open round;
+                      lowering it applies from the next one. Default: 600.'
                     type: integer
                     minimum: 1
                     maximum: 604800
-                    default: 600
                     format: int64
                   gatherSeconds:
                     description: 'How long a round waits for `updates` members to be available. After
@@ -2971,8 +2973,7 @@ spec:
                             minimum: 0
                             default: 0
                     default: {}
-                default:
-                  timeoutSeconds: 600
+                default: {}
               evaluation:
                 description: Evaluation rounds.
                 type: object
@@ -3077,6 +3078,11 @@ spec:
                       description: 'Which values are better. Default: Lower for `loss`, unknown for others.'
                       type: string
                       enum: [Higher, Lower]
+                    mean:
+                      description: 'Declares that the metric is a mean over examples, so that a client
+                        may report it as a plain number. `loss`, `accuracy`, `mae` and `mse` need no declaration.
+                        Default: false.'
+                      type: boolean
               privacy:
                 description: Privacy thresholds, secure aggregation and differential privacy.
                 type: object

@@ -7,8 +7,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from umbel.job import FederatedJob, Metric
+from umbel.job import FederatedJob
 from umbel.manifest.fields.rounds import LOSS
+from umbel.manifest.migration import is_new
 from umbel_operator import names
 
 Object = dict[str, Any]
@@ -69,8 +70,10 @@ def resolved_manifest(job: FederatedJob) -> str:
     left out, as every server adds it. So are the empty `config` of a silo, the usual mode and transport, unused
     compression and bias correction, and what only the operator needs to know about approvals and the Service.
     """
-    declared = tuple(metric for metric in job.spec.metrics if metric != Metric(name=LOSS))
-    spec = job.spec.model_copy(update={"metrics": declared}).model_dump(mode="json", by_alias=True, exclude_none=True)
+    spec = job.spec.model_dump(mode="json", by_alias=True, exclude_none=True)
+    if not is_new(job):
+        _leave_out_migrated_values(spec)
+    spec["metrics"] = [metric for metric in spec["metrics"] if metric != {"name": LOSS}]
     del spec["approvalWaitSeconds"]
     if not job.spec.app.keep_files:
         spec["app"].pop("keepFiles", None)
@@ -85,8 +88,6 @@ def resolved_manifest(job: FederatedJob) -> str:
         del spec["results"]
     if not job.spec.evaluation.initial:
         spec["evaluation"].pop("initial", None)
-    if not job.spec.preflight:
-        del spec["preflight"]
     if job.spec.rounds.mode == "Synchronous":
         del spec["rounds"]["mode"]
     spec["compression"] = {name: codec for name, codec in spec["compression"].items() if codec != "None"}
@@ -97,3 +98,11 @@ def resolved_manifest(job: FederatedJob) -> str:
     metadata = {"name": job.metadata.name, "namespace": job.metadata.namespace}
     body = {"apiVersion": job.api_version, "kind": job.kind, "metadata": metadata, "spec": spec}
     return json.dumps(body, indent=1, sort_keys=True) + "\n"
+
+
+def _leave_out_migrated_values(spec: Object) -> None:
+    """Keeps the bytes that the server of a job from before 0.11 has always had."""
+    for metric in spec["metrics"]:
+        metric.pop("mean", None)
+    if not spec["preflight"]:
+        del spec["preflight"]

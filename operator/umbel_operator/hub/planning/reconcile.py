@@ -35,6 +35,7 @@ from umbel.common.contracts.pinned_keys import NO_KEY, fingerprint
 from umbel.job import Fault, FederatedJob, JobError
 from umbel.manifest.changes import changed_settings
 from umbel.manifest.checks.defaults import describe_defaults
+from umbel.manifest.migration import migrate
 from umbel.manifest.resolve import usual_updates
 from umbel_operator import names
 from umbel_operator.conditions import Condition, merge, seconds, timestamp
@@ -68,7 +69,7 @@ from umbel_operator.hub.planning.plan import (
 )
 from umbel_operator.hub.planning.queued_silos import crashed_silos, queued_silos, requeuing_silos
 from umbel_operator.hub.planning.server_pod import NODE_LOST_SECONDS, PodState
-from umbel_operator.hub.planning.status_writes import began_earlier, status_actions
+from umbel_operator.hub.planning.status_writes import defaults_of, status_actions
 from umbel_operator.hub.planning.timeouts import timeouts_to_send
 from umbel_operator.hub.planning.versions import operator_too_old
 from umbel_operator.hub.planning.view import JobView
@@ -199,8 +200,7 @@ def _parse_job(obj: Object, running: Object | None, settings: HubSettings) -> Fe
     """Parses the job, and gives it the image and the defaults with which it started. Raises JobError."""
     parsed = _with_image(manifest.parse(_manifest(obj)), running, settings)
     parsed = _with_first_defaults(parsed.record_given_parameters(), running)
-    if began_earlier(obj):
-        parsed = parsed.begun_earlier()
+    parsed = migrate(parsed, defaults_of(obj))
     _check_config_unchanged(parsed, running)
     return parsed
 

@@ -8,7 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from umbel.manifest.strategies import DEFAULTS_RELEASE
+from umbel.manifest.changes import DEFAULTS
+from umbel.manifest.fields.job import DEFAULTS_RELEASE
+from umbel.manifest.migration import FIRST_DEFAULTS
 from umbel_operator import names
 from umbel_operator.conditions import Condition, find, merge
 from umbel_operator.hub import reasons
@@ -17,14 +19,12 @@ from umbel_operator.hub.planning import earlier_job, status
 from umbel_operator.hub.planning.job_stage import recorded_outcome
 from umbel_operator.hub.planning.plan import Action, RecordEvent, SetStatus
 
-DEFAULTS = "defaults"  # field of the status
 
-
-def began_earlier(obj: Object) -> bool:
-    """Whether an operator before 0.5 has begun the job. Its status tells even if the server's ConfigMap is gone, as
-    after a restore."""
+def defaults_of(obj: Object) -> str:
+    """Returns the release whose defaults the job has. Its status tells even if the server's ConfigMap is gone, as after
+    a restore."""
     before = obj.get("status") or {}
-    return bool(before.get("conditions")) and DEFAULTS not in before
+    return str(before.get(DEFAULTS, FIRST_DEFAULTS if before.get("conditions") else DEFAULTS_RELEASE))
 
 
 def status_actions(obj: Object, after: dict[str, Any]) -> list[Action]:
@@ -70,7 +70,8 @@ def failure_actions(obj: Object, reason: str, message: str, *, refused: bool, no
 def _with_lasting_fields(obj: Object, after: dict[str, Any]) -> dict[str, Any]:
     before = obj.get("status") or {}
     after = {**after, **{name: before[name] for name in (names.ORIGINAL_UID, earlier_job.RECORD) if name in before}}
-    return after if began_earlier(obj) else {**after, DEFAULTS: DEFAULTS_RELEASE}
+    release = defaults_of(obj)
+    return {**after, DEFAULTS: release} if release else after
 
 
 def _with_stalled(conditions: Iterable[Object]) -> list[Object]:

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from umbel.job import FederatedJob
+from umbel.job import FederatedJob, Rounds
+from umbel.manifest.changes import presence
 from umbel_operator.conditions import Condition
 from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import Object, ServerAnswer, Timeouts
@@ -26,7 +27,12 @@ FIELDS = {
 
 def timeouts_to_send(view: JobView) -> Timeouts:
     """Returns none for a server that would refuse them, and with them the rest of the request."""
-    return _resolved_timeouts(view.job) if _takes_edits(view.observed.server) else {}
+    if not _takes_edits(view.observed.server):
+        return {}
+    rounds = view.job.spec.rounds
+    editable = (view.observed.server.status or {})["editable"]
+    is_set = {name: value for name, value in presence(rounds).items() if name in editable}
+    return {**_resolved_timeouts(view.job), "timeoutSeconds": rounds.timeout_seconds, **is_set}
 
 
 def job_for_config_map(view: JobView) -> FederatedJob:
@@ -36,13 +42,8 @@ def job_for_config_map(view: JobView) -> FederatedJob:
         return view.job
     spec = view.job.spec
     in_force = _timeouts_in(running)
-    rounds = spec.rounds.model_copy(
-        update={
-            "timeout_seconds": in_force["timeoutSeconds"],
-            "grace_seconds": float(running["rounds"]["graceSeconds"]),  # JSON has written 60.0 as 60
-            "gather_seconds": in_force["gatherSeconds"],
-        }
-    )
+    of_rounds = {name: in_force[key] for key, (section, name) in FIELDS.items() if section == "rounds"}
+    rounds = Rounds.model_validate(spec.rounds.model_dump(by_alias=True) | of_rounds)
     evaluation = spec.evaluation.model_copy(update={"timeout_seconds": in_force["evaluationTimeoutSeconds"]})
     return view.job.model_copy(update={"spec": spec.model_copy(update={"rounds": rounds, "evaluation": evaluation})})
 

@@ -41,8 +41,8 @@ class _ModelColumns:
         self._is_linear = False
         if isinstance(step, Glm):
             model = GlmSpec(analysis, step)
-            self._outcome = [model.response.column] if step.robust else []
-            self._is_linear = model.family == "Gaussian" and not step.robust
+            self._outcome = [model.response.column] if step.has_robust_errors else []
+            self._is_linear = model.family == "Gaussian" and not step.has_robust_errors
         names = itertools.chain(*self._terms, self._outcome)
         self._levels = {name: len(analysis.columns[name].categories) for name in names}
         self.numbers = [name for name, levels in self._levels.items() if not levels]

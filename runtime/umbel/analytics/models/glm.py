@@ -95,7 +95,7 @@ def _describe_model(model: GlmSpec) -> dict[str, Any]:
         "event": model.levels[1] if model.levels else None,
         "weights": model.step.weights,
         "offset": model.step.offset,
-        "robust": model.step.robust,
+        "robust": model.step.has_robust_errors,
         "adjustForSilo": model.step.adjust_for_silo,
     }
 

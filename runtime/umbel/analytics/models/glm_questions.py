@@ -114,7 +114,7 @@ class GlmQuestions:
             centres = survey["total"] / survey["rows"]
             slopes = coefficients[1:] if basis is None else coefficients[1:] @ basis
             coefficients[0] = fit_silo_intercept(ctx, model, survey, slopes, centres)
-        robust = model.step.robust or clustered
+        robust = model.step.has_robust_errors or clustered
         deviance = np.zeros(())
         gradient = np.zeros(width)
         information = np.zeros((width, width))

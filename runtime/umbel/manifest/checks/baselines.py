@@ -35,7 +35,7 @@ _FEW = Setting(
 )
 _POOL = Setting("a pool", lambda spec: spec.pool is not None, "has(self.pool)")
 _CONTINUED = Setting("continuing a job", lambda spec: spec.continue_from is not None, "has(self.continueFrom)")
-_NO_ROUNDS = Setting("0", lambda spec: not spec.rounds.total, "self.rounds.total == 0")
+_NO_ROUNDS = Setting("0", lambda spec: not spec.rounds.total, "has(self.rounds.total) && self.rounds.total == 0")
 _NEVER = Setting("0", lambda spec: not spec.evaluation.every_rounds, "self.evaluation.everyRounds == 0")
 _NOT_EVALUATED = Setting(
     "false", lambda spec: not spec.evaluation.initial, "!(has(self.evaluation.initial) && self.evaluation.initial)"

@@ -7,7 +7,7 @@ each of them.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import pairwise
 
 from umbel.common.contracts.subgroup_levels import MAX_LEVELS, MISSING
@@ -26,6 +26,7 @@ from umbel.manifest.errors import Fault, shown
 from umbel.manifest.fields import config
 from umbel.manifest.fields.job import FederatedJob, Spec
 from umbel.manifest.fields.rounds import LOSS, MAX_METRICS, Metric
+from umbel.manifest.migration import is_new
 
 UNLISTED = Metric(name=LOSS)
 SILOS = "the number of spec.silos"
@@ -37,7 +38,8 @@ PASSWORD = re.compile(r"://[^/@]*:[^/@]+@")
 def check(job: FederatedJob, *, simulated: bool = False) -> list[Fault]:
     """Returns every fault of a manifest whose fields are valid by themselves."""
     spec = job.spec
-    return [*(fault for faults in CHECKS for fault in faults(spec)), *_strategy(spec, simulated=simulated)]
+    checks = (*CHECKS, *CHECKS_OF_NEW_JOBS) if is_new(job) else CHECKS
+    return [*(fault for faults in checks for fault in faults(spec)), *_strategy(spec, simulated=simulated)]
 
 
 def released(spec: Spec) -> dict[str, Metric]:
@@ -319,3 +321,5 @@ CHECKS = (
     initial_evaluation.refusals,
     baselines.refusals,
 )
+# These refuse what the previous release accepted. A job that began earlier is exempt, so the CRD does not have them.
+CHECKS_OF_NEW_JOBS: tuple[Callable[[Spec], Iterable[Fault]], ...] = ()

@@ -32,7 +32,9 @@ _MASKED_BY_SILO = Setting(
     lambda spec: spec.results.by_silo and MASKS.holds(spec),
     f"self.results.bySilo && {MASKS.cel}",
 )
-_ROUNDS = Setting("a number above 0", lambda spec: spec.rounds.total > 0, "self.rounds.total > 0")
+_ROUNDS = Setting(
+    "a number above 0", lambda spec: spec.rounds.total > 0, "!has(self.rounds.total) || self.rounds.total > 0"
+)
 _NEVER = Setting("0", lambda spec: not spec.evaluation.every_rounds, "self.evaluation.everyRounds == 0")
 _PREPARES = Setting(
     "a new preparation", asks, "has(self.prepare) && !(has(self.prepare.fromModel) && self.prepare.fromModel)"

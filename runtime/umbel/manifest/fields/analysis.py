@@ -179,7 +179,9 @@ class Glm(_Rows):
     )
     weights: ShortKey | None = Field(default=None, description="A column of weights, which divide a row's variance.")
     offset: Words | None = Field(default=None, description="A term whose coefficient is 1, like log(years).")
-    robust: Flag = Field(default=False, description="Report robust (sandwich, HC0) standard errors.")
+    robust: Flag | None = Field(
+        default=None, description="Report robust (sandwich, HC0) standard errors. Default: false."
+    )
     adjust_for_silo: Flag = Field(default=False, description="Each silo fits its own intercept, and keeps it.")
     covariance: Flag | None = Field(
         default=None, description="Report the model's covariance matrix. The hub sees cross tables of its terms."
@@ -187,6 +189,10 @@ class Glm(_Rows):
     auc: Flag | None = Field(
         default=None, description="Report a logistic model's AUC. The hub sees the outcomes in bins of the prediction."
     )
+
+    @property
+    def has_robust_errors(self) -> bool:
+        return bool(self.robust)
 
     @property
     def predictors(self) -> tuple[str, ...]:

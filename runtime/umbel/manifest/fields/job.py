@@ -10,7 +10,8 @@ The models promise:
 - An instance is frozen, and each of its fields has a valid type and range. Unknown fields of the spec are refused.
 - The limits of a single field fit into an OpenAPI schema, so the API server refuses what a local run refuses.
   docs/reference/job.md lists the few exceptions.
-- A manifest of an earlier release keeps its meaning: a new field has a default that means what its absence meant.
+- Defaults are right and safe for a user who changes nothing, so a release may change them. A job that has begun keeps
+  its own, which `migration.py` writes into its manifest.
 
 The models do not compare fields with each other, and leave defaults that depend on other fields as None.
 `umbel.job.resolve` does both, with `checks.py` and `resolve.py`.
@@ -41,12 +42,23 @@ from umbel.manifest.fields.rounds import (
     Results,
     Rounds,
 )
-from umbel.manifest.fields.scalars import LABEL, MANAGER, Flag, Integer, Part, Real, ShortKey
+from umbel.manifest.fields.scalars import (
+    LABEL,
+    MANAGER,
+    Flag,
+    Integer,
+    Part,
+    PartWithUnset,
+    Real,
+    ShortKey,
+    stays_unset,
+)
 from umbel.manifest.fields.tracking import Tracking
 from umbel.manifest.merging import DATA_KEY, ROLE_KEY, merge
 
 API_VERSION = "umbel.dev/v1alpha1"
 KIND = "FederatedJob"
+DEFAULTS_RELEASE = "0.11"  # the last one that has changed a default; see `migration.py`
 
 Weight = Annotated[Integer, Field(ge=1, le=10**6)]
 
@@ -93,7 +105,7 @@ class Compression(Part):
     )
 
 
-class Spec(Part):
+class Spec(PartWithUnset):
     """The specification of a job."""
 
     app: App = Field(description="The user's code. Not needed for spec.analysis.")
@@ -127,9 +139,10 @@ class Spec(Part):
     strategy: Strategy = Field(default_factory=Strategy, description="The strategy that aggregates the updates.")
     preflight: Flag = Field(
         default=False,
+        json_schema_extra=stays_unset,
         description="Before round 1, each silo loads its data, and tries a few steps and an evaluation. If that fails "
         "in a silo, the job fails at once. It has no effect on a simulation, an analysis, a program, a pool, or a job "
-        "that continues another one.",
+        "that continues another one. Default: false.",
     )
     rounds: Rounds = Field(default_factory=Rounds, description="The rounds of the job.")
     evaluation: Evaluation = Field(default_factory=Evaluation, description="Evaluation rounds.")
@@ -234,16 +247,16 @@ class Spec(Part):
 
 @dataclass(frozen=True, slots=True)
 class Defaults:
-    """The origin of a job's defaults, some of which changed in 0.5. It is ignored when jobs are compared.
+    """The origin of a job's defaults. It is ignored when jobs are compared.
 
     Attributes:
-        earlier: Whether the job began before 0.5, and keeps the defaults of that time.
+        release: The release whose defaults the job has. Only `migration.py` interprets it.
         new_partial_default: Whether the job's rounds.partialUpdates is a default that a release before 0.5 would have
             filled in differently.
         given_parameters: The strategy's parameters that the author has set. None until the defaults are filled in.
     """
 
-    earlier: bool = field(default=False, compare=False)
+    release: str = field(default=DEFAULTS_RELEASE, compare=False)
     new_partial_default: bool = field(default=False, compare=False)
     given_parameters: frozenset[str] | None = field(default=None, compare=False)
 
@@ -266,10 +279,6 @@ class FederatedJob(Part):
         job = self.model_copy()
         job._defaults = defaults
         return job
-
-    def begun_earlier(self) -> FederatedJob:
-        """Returns the job as one that began before 0.5. Call it before `resolve`."""
-        return self.with_defaults(Defaults(earlier=True))
 
     def record_given_parameters(self) -> FederatedJob:
         """Returns a job that knows which of the strategy's parameters are no defaults. Only the first call counts."""

@@ -9,7 +9,7 @@ from typing import Annotated, Literal
 from pydantic import Field
 
 from umbel.common.contracts.subgroup_levels import MAX_LEVELS, MAX_VARIABLES
-from umbel.manifest.fields.scalars import METRIC, Flag, Integer, Part, Real, ShortKey
+from umbel.manifest.fields.scalars import METRIC, Flag, Integer, Part, PartWithUnset, Real, ShortKey, stays_unset
 
 MAX_SILOS = 1000
 MAX_UPDATES = 10_000  # in one round; only a pool has that many members
@@ -48,14 +48,15 @@ class StopWhen(Part):
     plateau: Plateau | None = Field(default=None, description="Ends the job when the metric no longer improves.")
 
 
-class Rounds(Part):
+class Rounds(PartWithUnset):
     """The rounds of a job."""
 
     total: Integer = Field(
         default=50,
+        json_schema_extra=stays_unset,
         ge=0,
         le=100_000,
-        description="Number of rounds to commit. With 0, the job only evaluates the initial model.",
+        description="Number of rounds to commit. With 0, the job only evaluates the initial model. Default: 50.",
     )
     mode: Literal["Synchronous", "Buffered"] = Field(
         default="Synchronous",
@@ -78,10 +79,12 @@ class Rounds(Part):
     )
     timeout_seconds: Integer = Field(
         default=600,
+        json_schema_extra=stays_unset,
         ge=1,
         le=7 * DAY,
         description="Time from the opening of a round to its deadline. An absent silo is waited for about one "
-        "round, and at most this long. Raising it extends the open round; lowering it applies from the next one.",
+        "round, and at most this long. Raising it extends the open round; lowering it applies from the next one. "
+        "Default: 600.",
     )
     gather_seconds: Integer | None = Field(
         default=None,
@@ -121,6 +124,14 @@ class Rounds(Part):
     )
     stop_when: StopWhen = Field(default_factory=StopWhen, description="Ends the job before `total` rounds.")
 
+    @property
+    def has_total(self) -> bool:
+        return self.is_set("total")
+
+    @property
+    def has_timeout(self) -> bool:
+        return self.is_set("timeout_seconds")
+
 
 class Evaluation(Part):
     """The settings of evaluation rounds."""
@@ -142,7 +153,7 @@ class Evaluation(Part):
     )
 
 
-class Metric(Part):
+class Metric(PartWithUnset):
     """A number that clients may report and the server may release. Without `min` and `max` it is not clipped."""
 
     name: MetricName = Field(description="Name of the metric, as the client reports it.")
@@ -150,6 +161,12 @@ class Metric(Part):
     max: Real | None = Field(default=None, ge=-1e12, le=1e12, description="Larger values are replaced by this one.")
     better: Literal["Higher", "Lower"] | None = Field(
         default=None, description="Which values are better. Default: Lower for `loss`, unknown for others."
+    )
+    mean: Flag = Field(
+        default=False,
+        json_schema_extra=stays_unset,
+        description="Declares that the metric is a mean over examples, so that a client may report it as a plain "
+        "number. `loss`, `accuracy`, `mae` and `mse` need no declaration. Default: false.",
     )
 
     @property

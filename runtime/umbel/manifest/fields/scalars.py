@@ -6,9 +6,19 @@ same text. Nothing here needs more than an OpenAPI structural schema can say.
 
 from __future__ import annotations
 
-from typing import Annotated, Any
+from typing import Annotated, Any, Self
 
-from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, PlainSerializer, model_validator
+from pydantic import (
+    BaseModel,
+    BeforeValidator,
+    ConfigDict,
+    Field,
+    PlainSerializer,
+    SerializationInfo,
+    SerializerFunctionWrapHandler,
+    model_serializer,
+    model_validator,
+)
 from pydantic.alias_generators import to_camel
 
 from umbel.common.contracts.script_command import ARGUMENT, INSIDE, SCRIPT
@@ -105,3 +115,37 @@ class Part(BaseModel):
             return data
         known = {field.alias for field in cls.model_fields.values()}
         return {key: value for key, value in data.items() if value is not None or key not in known}
+
+    def is_set(self, name: str) -> bool:
+        """Whether the manifest has a value for the field with this attribute name."""
+        return name in self.model_fields_set and getattr(self, name) is not None
+
+
+def stays_unset(schema: dict[str, Any]) -> None:
+    """The `json_schema_extra` of a field of a `PartWithUnset`. It keeps the default out of the CRD."""
+    schema["default"] = None
+
+
+class PartWithUnset(Part):
+    """A mapping with fields whose absence means more than their default. They are marked with `stays_unset`.
+
+    Such a field reads as its default, but is written as null. So it is still unset when a dump is parsed again.
+    """
+
+    def assuming(self, **values: Any) -> Self:
+        """Returns a copy in which these fields, if they are unset, read as the given values. They stay unset."""
+        unset = {name: value for name, value in values.items() if not self.is_set(name)}
+        copy = self.model_copy(update=unset)
+        copy.model_fields_set.difference_update(unset)
+        return copy
+
+    @model_serializer(mode="wrap")
+    def _write_unset_as_null(self, write: SerializerFunctionWrapHandler, info: SerializationInfo) -> Any:
+        written = write(self)
+        for name, field in type(self).model_fields.items():
+            key = field.alias if info.by_alias else name
+            if field.json_schema_extra is stays_unset and key in written and not self.is_set(name):
+                written[key] = None
+                if info.exclude_none:
+                    del written[key]
+        return written

@@ -295,14 +295,14 @@ class CheckpointStore:
         return [path for _, path in sorted((int(match[1]), path) for match, path in numbered if match)]
 
 
-def has_earlier_defaults(directory: Path) -> bool:
-    """Whether the checkpoints in this folder are of a job that began before 0.5."""
+def stored_settings(directory: Path) -> dict[str, Any] | None:
+    """Returns the job's settings as the checkpoints in this folder have them; None if there is no checkpoint."""
     for path in directory.glob("checkpoint-*"):
         with contextlib.suppress(OSError, KeyError):  # `CheckpointStore.load` says what is wrong with it
             body = _body_of(path)
             if body is not None:
-                return "defaults" not in body["state"].get("settings", {})
-    return False
+                return dict(body["state"].get("settings", {}))
+    return None
 
 
 def _write_files(
