@@ -75,6 +75,7 @@ def in_words(node: Mapping[str, Any]) -> dict[str, Any]:
 
 
 EXPECTED = dict(as_crd({"$ref": "#/$defs/Spec", "description": "What the job is to do."}, "spec"))
+STAY_UNSET = {"spec.preflight", "spec.rounds.total", "spec.rounds.timeoutSeconds", "spec.metrics[].mean"}
 SPEC = dict(crd_nodes(schema("federatedjobs")["properties"]["spec"], "spec"))
 
 
@@ -87,7 +88,7 @@ def test_a_field_is_the_same_in_both(path: str) -> None:
     expected = EXPECTED[path]
     if path in ("spec", "spec.app"):  # an analysis needs no app, so rules ask the other jobs for one
         expected = {**expected, "required": []}
-    if path.endswith("[]"):
+    if path.endswith("[]") or path in STAY_UNSET:
         expected.pop("default", None)
     required = ("spec.analysis.steps", "spec.prepare.vocabulary.candidates")
     if EXPECTED[path].get("type") == "array" and path not in required and path not in ABSENT_LISTS:

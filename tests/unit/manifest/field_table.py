@@ -131,6 +131,7 @@ ROWS: dict[str, Row] = {
     "metrics[].min": Row(-1, 0, ACCURACY, terms=COVERED),
     "metrics[].max": Row(2, 1, ACCURACY, terms=COVERED),
     "metrics[].better": Row("Lower", "Higher", ACCURACY | {"results.compareWith": ["BestAlone"]}, terms=COVERED),
+    "metrics[].mean": Row(True, None, ACCURACY),
     "privacy.minCohort": Row(4, terms=COVERED),
     "privacy.minExamples": Row(20, terms=COVERED),
     "privacy.allowSmallCohort": Row(True),

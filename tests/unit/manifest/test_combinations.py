@@ -24,7 +24,7 @@ from umbel.manifest.checks import (
     roles,
 )
 from umbel.manifest.errors import Fault
-from umbel.manifest.fields.scalars import Part
+from umbel.manifest.fields.scalars import Part, PartWithUnset
 
 PACKAGE = Path(consistency.__file__).parent
 # These are about the file, single fields, warnings and changes of a running job.
@@ -85,7 +85,11 @@ def test_every_row_of_the_tables_has_a_manifest_that_it_refuses() -> None:
 
 def test_no_model_compares_its_fields_itself() -> None:
     """Such a check would escape the tests above. It belongs in `umbel.manifest.checks.consistency`."""
-    parts = [it for it in Part.__subclasses__() if it.__module__.startswith("umbel.manifest.")]
+    parts = [
+        it
+        for it in (*Part.__subclasses__(), *PartWithUnset.__subclasses__())
+        if it.__module__.startswith("umbel.manifest.")
+    ]
     found = [it.__pydantic_decorators__ for it in parts]
     assert {name for it in found for name in (*it.model_validators, *it.field_validators)} == {
         "_drop_nulls",

@@ -13,11 +13,9 @@ class TestDefaults:
     def test_absent_fields_have_the_documented_defaults(self) -> None:
         spec = resolved().spec
         assert dumped(resolved())["spec"]["rounds"] == {
-            "total": 50,
             "mode": "Synchronous",
             "updates": 5,
             "quorum": 4,
-            "timeoutSeconds": 600,
             "graceSeconds": 60,
             "partialUpdates": "AsIs",
             "rescaleCap": 4,
@@ -25,6 +23,7 @@ class TestDefaults:
             "maxConsecutiveAbandoned": 3,
             "stopWhen": {},
         }
+        assert (spec.rounds.total, spec.rounds.timeout_seconds) == (50, 600)
         assert (spec.seed, spec.suspend, spec.active_deadline_seconds) == (0, False, 604_800)
         assert (spec.evaluation.every_rounds, spec.evaluation.timeout_seconds) == (1, 600)
         assert (spec.privacy.min_cohort, spec.privacy.min_examples) == (3, 11)

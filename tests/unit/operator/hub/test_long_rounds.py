@@ -55,6 +55,8 @@ def test_new_timeouts_reach_the_server_and_change_neither_its_pod_nor_a_client(p
         "graceSeconds": 90.5,
         "gatherSeconds": 900,
         "evaluationTimeoutSeconds": HOUR,
+        "hasTimeout": 1,
+        "hasTotal": 1,
     }
     assert world.instructions.timeouts == expected
     assert config_map(world)["rounds"].items() >= EDITED.items()

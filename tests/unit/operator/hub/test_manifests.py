@@ -304,7 +304,8 @@ def test_the_model_volumes_name_contains_the_jobs_uid() -> None:
 def test_the_servers_manifest_contains_all_defaults() -> None:
     read = json.loads(resolved_manifest(job()))
     assert resolve(parse(read)) == job()
-    assert read["spec"]["rounds"]["timeoutSeconds"] == 600
+    assert read["spec"]["evaluation"]["timeoutSeconds"] == 600
+    assert "timeoutSeconds" not in read["spec"]["rounds"], "a timeout that is set means something else"
     assert read["metadata"] == {"name": "digits", "namespace": "default"}
 
 
