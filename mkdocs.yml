@@ -176,6 +176,7 @@ nav:
           - reference/runs.md
           - reference/simulation.md
           - reference/conditions.md
+          - reference/failure-codes.md
           - reference/sizing.md
           - reference/support.md
       - Training code:

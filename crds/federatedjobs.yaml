@@ -4405,6 +4405,11 @@ spec:
                             or Model.
                           type: string
                           maxLength: 63
+                        code:
+                          description: The failure code, if the job's code would give a wrong result in
+                            this silo.
+                          type: string
+                          maxLength: 63
                         exception:
                           description: >-
                             The exception's type, file and line, if the silo's site file allows that.

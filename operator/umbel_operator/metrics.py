@@ -43,6 +43,7 @@ WAITING = (
 FAILURES = (
     "TooManyAbandoned",
     "PreflightFailed",
+    "WrongResult",
     "PreparationFailed",
     "ColumnsDiffer",
     "TooFewExamples",

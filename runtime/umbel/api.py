@@ -13,7 +13,7 @@ from typing import Any
 from safetensors.numpy import load_file
 
 from umbel.client.loader import importing
-from umbel.common.contracts import job_states
+from umbel.common.contracts import failure_codes, job_states
 from umbel.common.job_folder import manifest_path
 from umbel.errors import CliError
 from umbel.export.folder import export_model
@@ -71,6 +71,12 @@ class Run:
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "path", Path(self.path))  # callers may pass a string
+
+    @property
+    def code(self) -> str:
+        """The [failure code](failure-codes.md) with which the job has failed; empty if there is none."""
+        code = failure_codes.in_reason(self.reason)
+        return code.name if code else ""
 
     @property
     def history(self) -> list[dict[str, Any]]:

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from umbel.aggregation.release import UNDECLARED
+from umbel.common.contracts import failure_codes
 from umbel.common.contracts.failure_report import REASONS
 from umbel.manifest.checks.programs import runs_program
 from umbel.rounds import reasons as rounds
@@ -75,6 +76,7 @@ def _figures(obj: Object, certificates: list[float]) -> Iterator[tuple[Key, floa
         waits = reasons.WAITING_FOR_SILOS  # refused FederatedClients fail no reconcile, so no other alert would fire
     yield from _one_hot("fl_federatedjob_waiting", WAITING, waits)
     failure = find(conditions, reasons.FAILED).get("reason") if now_in == reasons.FAILED else None
+    failure = "WrongResult" if failure in failure_codes.CODES else failure
     known = failure if failure in FAILURES else failure and "Other"
     yield from _one_hot("fl_federatedjob_failed", FAILURES, known)
     yield from _rounds(spec, status)

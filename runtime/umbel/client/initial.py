@@ -29,7 +29,7 @@ from umbel.client.loader import LoadError, load
 from umbel.client.scripts.client import ScriptClient
 from umbel.client.storage.tensor_files import write_tensors
 from umbel.common.contracts import exit_codes, job_code
-from umbel.common.contracts.failure_report import exception_text
+from umbel.common.contracts.failure_report import code_of, exception_text
 from umbel.common.contracts.script_command import ScriptCommand
 from umbel.common.processes import forks, lifeline
 from umbel.errors import UmbelError, described, place_of
@@ -339,27 +339,32 @@ def main(arguments: list[str] | None = None) -> int:
             description["umbel.expected"] = expected and not made.private
         metadata = {name: json.dumps(value) for name, value in description.items()}
         write_tensors(given.out, arrays, {**metadata, SETTINGS: made.settings})
-    except JobRefused as error:
-        return _refused(str(error), exit_codes.MISCONFIGURED)
-    except (LoadError, InitialError, Unsupported) as error:
-        if error.__cause__ is not None and not isinstance(error.__cause__, ImportError | SystemExit):
-            traceback.print_exception(error.__cause__)
-        if isinstance(error, Unsupported) and given.optional and not ScriptCommand.of(given.client):
-            return 0
-        script_error = error.__context__
-        if isinstance(script_error, Unsuitable) and ScriptCommand.of(given.client):
-            return _refused(str(error), exit_codes.SCRIPT_REFUSED)
-        if isinstance(script_error, ScriptFailed) and not exception_text(script_error).startswith(
-            "ModuleNotFoundError"
-        ):
-            return _refused(str(error), exit_codes.SCRIPT_FAILED)
-        return _refused(str(error))
     except KeyboardInterrupt:
         raise
     except BaseException as error:  # includes sys.exit and panics of extension modules
-        traceback.print_exc()
-        return _refused(f"`initial` raised {described(error)} ({place_of(error)})")
+        return _report_error(error, optional=given.optional, is_script=bool(ScriptCommand.of(given.client)))
     return 0
+
+
+def _report_error(error: BaseException, *, optional: bool, is_script: bool) -> int:
+    """Prints why no model was made, and returns the exit code."""
+    if code := code_of(error):
+        return _refused(f"{code.name}: {error}", exit_codes.MISCONFIGURED)
+    if isinstance(error, JobRefused):
+        return _refused(str(error), exit_codes.MISCONFIGURED)
+    if not isinstance(error, LoadError | InitialError | Unsupported):
+        traceback.print_exception(error)
+        return _refused(f"`initial` raised {described(error)} ({place_of(error)})")
+    if error.__cause__ is not None and not isinstance(error.__cause__, ImportError | SystemExit):
+        traceback.print_exception(error.__cause__)
+    if isinstance(error, Unsupported) and optional and not is_script:
+        return 0
+    script_error = error.__context__
+    if isinstance(script_error, Unsuitable) and is_script:
+        return _refused(str(error), exit_codes.SCRIPT_REFUSED)
+    if isinstance(script_error, ScriptFailed) and not exception_text(script_error).startswith("ModuleNotFoundError"):
+        return _refused(str(error), exit_codes.SCRIPT_FAILED)
+    return _refused(str(error))
 
 
 def _refused(fault: str, code: int = 1) -> int:

@@ -26,7 +26,8 @@ def silos_section(
         return [section("Silos", "", [one_line(f"Every silo took part{when}: {names}.")])]
     ordered = sorted(rows, key=lambda row: (not row.failure, row.rounds != silo_rows.NONE))
     cells = [
-        (row.name, row.state, row.rounds or "unknown", row.failure or "–", row.exception or "–") for row in ordered
+        (row.name, row.state, row.rounds or "unknown", row.code or row.failure or "–", row.exception or "–")
+        for row in ordered
     ]
     head = ("silo", "state", "rounds" if has_rounds else "participation", "failure", "exception")
     return [

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import field
+from typing import Literal
 
 from umbel.common.values import value
 
@@ -45,6 +46,20 @@ class ClientFailed:
     """A silo's client has ended with a failure, so the silo is not expected back soon."""
 
     silo: str
+
+
+@value
+class CodeFailed:
+    """The job's code has failed in a member. This comes before the `Declined` or `ClientFailed` that results from it.
+
+    Attributes:
+        code: The name of the failure's ``FailureCode``, or empty.
+        during: What the member was doing. "start" means that its client has given up.
+    """
+
+    silo: str
+    code: str
+    during: Literal["start", "training", "evaluation"]
 
 
 @value
@@ -349,6 +364,7 @@ Event = (
     Joined
     | Loading
     | ClientFailed
+    | CodeFailed
     | Declared
     | Left
     | Leaving

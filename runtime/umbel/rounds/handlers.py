@@ -35,6 +35,8 @@ def handle(state: State, event: ev.Event) -> None:
             state.membership.begin_loading(event.silo, state.now)
         case ev.ClientFailed():
             state.membership.give_up(event.silo)
+        case ev.CodeFailed():
+            _on_code_failed(state, event)
         case ev.Declared():
             state.membership.declare(event.silo, event.session, event.examples)
         case ev.Left():
@@ -138,6 +140,11 @@ def _on_joined(state: State, event: ev.Joined) -> None:
         membership.note_restart(event.silo)
 
 
+def _on_code_failed(state: State, event: ev.CodeFailed) -> None:
+    if state.membership.is_member(event.silo):
+        state.end = state.end or state.failing_code.note_failure(event, state.settings.quorum)
+
+
 def _on_pause_asked(state: State, event: ev.PauseAsked) -> None:
     """A client that gets no answer stays. Its task may be on its way."""
     if state.membership.session_number(event.silo) == event.session and queued_silos.may_pause(state, event.silo):
@@ -208,6 +215,7 @@ def _on_update_arrived(state: State, event: ev.UpdateArrived) -> None:
         state.actions.append(do.Reject(event.silo, "REJECTED", "PARTIAL_REFUSED"))
         return
     state.attempt.accept(event)
+    state.failing_code.note_update(event.silo)
     state.membership.note_result(event.silo)
     state.saved.resumed |= event.resumed and state.settings.has_script
     if state.settings.has_script:
@@ -266,6 +274,7 @@ def _on_evaluation_arrived(state: State, event: ev.EvaluationArrived) -> None:
         state.actions.append(do.Reject(event.silo, *answer))
         return
     state.membership.confirm_task(event.silo)
+    state.failing_code.note_evaluation()
     # Which members have a metric has no noise, so it must not decide on the best model or on an early stop.
     protects_members = state.settings.noise is not None and not state.settings.noise.in_silos
     evaluation.count(event.silo, {} if protects_members else event.metrics)

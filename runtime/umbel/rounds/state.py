@@ -14,6 +14,7 @@ from umbel.rounds.attempt import Attempt, CohortMember, TrainingTask
 from umbel.rounds.evaluation_attempt import EvaluationAttempt
 from umbel.rounds.events import Leaving, PreflightChanged, StartingChanged
 from umbel.rounds.example_counts import ExampleCounts
+from umbel.rounds.failing_code import FailingCode
 from umbel.rounds.members.membership import Membership
 from umbel.rounds.saved_state import SavedState
 from umbel.rounds.settings import RoundSettings
@@ -81,6 +82,7 @@ class State:
         self.ledgers_asked: float | None = None  # when round 1 first waited for them
         self.awaits_ledgers = False  # round 1 would open, if all silos had debited the job
         self.example_counts = ExampleCounts()
+        self.failing_code = FailingCode(job)
         self.paying_for_repeats: set[str] = set()  # silos with older clients; see `umbel.rounds.budget`
         self.masked = masked
         self.masks_evaluations = masked and not job.spec.results.by_silo

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from umbel.common import files
-from umbel.common.contracts import job_states
+from umbel.common.contracts import failure_codes, job_states
 from umbel.errors import CliError
 from umbel.job import FederatedJob, resolve
 from umbel.manifest.preparation import with_result
@@ -28,7 +28,9 @@ from umbel.server.programs.preparation import kept_result
 from umbel.server.storage.checkpoint_store import CheckpointError, CheckpointStore
 from umbel.server.storage.compatibility import check_compatible
 from umbel.server.storage.state_lock import StateLock, StateLocked
+from umbel.server.telemetry.silo_table import forget_failures
 
+REMEDIABLE = (TOO_MANY_ABANDONED, PREFLIGHT_FAILED, NOTHING_EVALUATED, *failure_codes.CODES)
 LONGER = "--rounds cannot extend a script's loop, so start a new run, with this run's model as spec.model.initial"
 
 
@@ -60,7 +62,7 @@ def try_again(run: RunDirectory, job: FederatedJob) -> None:
     state = _stored_state(run)
     saved = SavedState.from_json(state["engine"]) if state else SavedState()
     has_time_again = saved.reason == DEADLINE_EXCEEDED and job.spec.active_deadline_seconds > saved.active_seconds
-    if saved.reason not in (TOO_MANY_ABANDONED, PREFLIGHT_FAILED, NOTHING_EVALUATED) and not has_time_again:
+    if saved.reason not in REMEDIABLE and not has_time_again:
         return
     result = kept_result(run.server_state)
     if result is not None and not saved.committed and not has_time_again:
@@ -71,7 +73,7 @@ def try_again(run: RunDirectory, job: FederatedJob) -> None:
     saved.abandoned = 0
     with _checkpoints(run, job if result is None else with_result(job, result)) as store:
         store.load(mapped=True)  # which selects the checkpoint to update
-        store.update_state({**state, "engine": saved.to_json()})
+        store.update_state({**forget_failures(state), "engine": saved.to_json()})
 
 
 def _stored_state(run: RunDirectory) -> dict[str, Any]:
@@ -131,8 +133,9 @@ def _reopen(store: CheckpointStore, job: FederatedJob) -> dict[str, Any]:
     if total <= saved.committed:
         fault = f"the run is already at round {saved.committed}"
         raise CliError(f"--rounds {total}: {fault}; set the new total to {saved.committed + 1} or more")
+    state = forget_failures(loaded.state) if saved.outcome == job_states.FAILED else loaded.state
     if saved.outcome:
         saved.reopen()
     saved.edits.pop("total", None)
-    store.update_state({**loaded.state, "engine": saved.to_json()})
+    store.update_state({**state, "engine": saved.to_json()})
     return dict(loaded.state["engine"])

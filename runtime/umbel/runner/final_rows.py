@@ -34,7 +34,7 @@ def store(run: RunDirectory, last_seen: Sequence[SiloRow], failures: Mapping[str
     for place, row in enumerate(rows):
         known = failures.get(row.name)
         if known and not row.failure:
-            rows[place] = replace(row, failure=known.reason, exception=known.exception)
+            rows[place] = replace(row, failure=known.reason, exception=known.exception, code=known.code)
     if rows:
         with contextlib.suppress(OSError):  # the copy of the model reports a full disk
             files.replace(run.server_state / silo_rows.FILE, silo_rows.as_text(rows).encode())

@@ -22,7 +22,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from umbel.common import files
-from umbel.common.contracts import exit_codes, job_states
+from umbel.common.contracts import exit_codes, failure_codes, job_states
 from umbel.common.contracts.failure_report import Failure
 from umbel.common.processes.spawn import Spawned
 from umbel.manifest.preparation import KEPT
@@ -38,6 +38,7 @@ from umbel.runner.status import Status, StatusReader, read_endpoints
 POLL_SECONDS = 0.2
 START_POLL_SECONDS = 0.02  # until the server listens, because the clients are started only then
 STORE_SECONDS = 30.0  # for the clients to store the final model after the server has ended
+LEAVE_SECONDS = 3.0  # the same after a failure, when there is no model; a client that came late never hears of it
 STOP_SECONDS = 15.0  # between TERM and KILL
 OVERDUE_SECONDS = 120.0  # after the job's deadline, for the server to store the round that it is closing
 SLOW_START_SECONDS = 60.0  # after which a message says what the run waits for
@@ -138,7 +139,8 @@ class Supervisor:
         try:
             await self._until_ended([*watchers, server, *clients])
             if clients and self._end.result()[0] in job_states.ENDED and self._server_finished and self._ready.is_set():
-                await asyncio.wait(clients, timeout=STORE_SECONDS)
+                has_model = self._end.result()[0] == job_states.COMPLETE
+                await asyncio.wait(clients, timeout=STORE_SECONDS if has_model else LEAVE_SECONDS)
         finally:
             await self._stop([server, *clients])
             for task in watchers:
@@ -185,6 +187,8 @@ class Supervisor:
             self._settle(job_states.COMPLETE, status_text if warned else status.reason if status else "")
         elif isinstance(ended, WorkDone):
             self._settle(job_states.FAILED, status_text or last_log_line)
+        elif isinstance(ended, GaveUp) and ended.misconfigured and failure_codes.in_reason(last_log_line):
+            self._settle(job_states.FAILED, last_log_line)  # found while the initial model was made
         elif isinstance(ended, GaveUp) and ended.misconfigured:
             self._settle("Misconfigured", last_log_line or ended.reason)
         elif isinstance(ended, GaveUp):
@@ -208,7 +212,7 @@ class Supervisor:
         self._failed[name] = f"{ended.reason}: {error_text}" if error_text and not is_repeated else ended.reason
         if not is_repeated:  # the run's last lines name every silo
             self._presenter.note(f"{name} is Failed: it {self._failed[name]}{processes.see(log)}")
-        if self._preflight:
+        if self._preflight or (failure and failure.code):
             await self._after_preflight()
         # If the job has ended, the server has decided the outcome.
         over = self._status is not None and self._status.phase in job_states.ENDED

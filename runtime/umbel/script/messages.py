@@ -217,6 +217,7 @@ class EndedBadly(NamedTuple):
     after_loop: bool = False
     is_final: bool = False
     spoils_model: bool = False
+    code: str = ""  # as in `Failure`
 
 
 Answer = LoopReached | Trained | Validated | Nothing

@@ -64,6 +64,9 @@ class WrongResult(Unsuitable):
         super().__init__(f"{code.text}{f' ({detail})' if detail else ''}; {code.remedy}")
         self.code = code
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        return WrongResult, (self.code,), {"args": self.args}
+
 
 class ScriptFailed(Unsupported):
     """The error for a job's script that has ended with an error. The text has the script's line."""

@@ -9,6 +9,7 @@ import math
 import os
 import sys
 
+from umbel.common.contracts import failure_codes
 from umbel.common.contracts.failure_report import describe_end
 from umbel.common.processes import forks
 from umbel.common.processes.hash_seed import with_hash_seed
@@ -82,4 +83,4 @@ def fault_of_app(stderr: str, status: int | None) -> str:
         how = describe_end(status) if status and status < 0 else f"exited with status {status}"
         return f"spec.app.client: the process that ran `initial` {how}"
     line = " ".join(fault.split())
-    return line if line.startswith("spec.") else f"spec.app.client: {line}"
+    return line if line.startswith("spec.") or failure_codes.in_reason(line) else f"spec.app.client: {line}"

@@ -10,7 +10,9 @@ import logging
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Generator, Iterable, Mapping, Sequence
+from typing import Any
 
+from umbel.common.contracts.failure_report import code_of
 from umbel.core.task_batch import FailedCall, JoinedJob, Measurement, TaskBatch, TrainedBatch
 from umbel.errors import UmbelError, described, place_of
 from umbel.rounds.attempt import DONE
@@ -26,6 +28,10 @@ SCRIPT_ENDED = FailedCall(DONE)  # the result of a silo whose script has run to 
 
 class ClientError(UmbelError):
     """The error for user code that cannot be simulated. Its text is one line that names the method and the fault."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Keeps the failure code on the way from a worker, where the error's cause stays behind."""
+        return type(self), self.args, {**vars(self), "code": code_of(self)}
 
 
 class Clients(ABC):

@@ -159,12 +159,14 @@ class Hello(_message.Message):
     def __init__(self, protocol_versions: _Optional[_Iterable[int]] = ..., features: _Optional[_Iterable[str]] = ..., software: _Optional[str] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ...) -> None: ...
 
 class Failure(_message.Message):
-    __slots__ = ("reason", "exception")
+    __slots__ = ("reason", "exception", "code")
     REASON_FIELD_NUMBER: _ClassVar[int]
     EXCEPTION_FIELD_NUMBER: _ClassVar[int]
+    CODE_FIELD_NUMBER: _ClassVar[int]
     reason: str
     exception: str
-    def __init__(self, reason: _Optional[str] = ..., exception: _Optional[str] = ...) -> None: ...
+    code: str
+    def __init__(self, reason: _Optional[str] = ..., exception: _Optional[str] = ..., code: _Optional[str] = ...) -> None: ...
 
 class Welcome(_message.Message):
     __slots__ = ("protocol_version", "features", "job", "job_uid", "epoch", "seed", "config_json", "local_parameters", "model_layout", "update_layout", "max_upload_bytes", "metrics", "max_abs", "update_codec", "weight", "single_updates", "algorithm", "noise_json", "program", "initial_model", "subgroups", "preflight", "code", "rest_seconds")

@@ -61,8 +61,8 @@ def gave_up(message: str, shares_exceptions: bool) -> Diagnosis | None:
     failure = Failure.in_message(message)
     if failure is None:
         return None
-    if failure.reason == MODEL:  # an earlier hub would refuse the status. The client tells its server too.
-        failure = Failure(CODE, failure.exception)
+    # The status has no room for the reason Model, or for a code. The client tells its server both.
+    failure = Failure(CODE if failure.reason == MODEL else failure.reason, failure.exception)
     return Diagnosis(not_ready(*GAVE_UP[failure.reason]).ready, failure=failure.shared(shares_exceptions))
 
 

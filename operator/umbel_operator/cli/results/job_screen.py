@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from umbel.common.console_table import format_table
-from umbel.common.contracts import job_states, silo_rows
+from umbel.common.contracts import failure_codes, job_states, silo_rows
 from umbel.common.contracts.failure_report import bounded
 from umbel.common.contracts.silo_causes import (
     ASK_FOR_LOG,
@@ -203,7 +203,8 @@ def choose_advice(job: Object) -> str:
     if state in (reasons.COMPLETE, reasons.FAILED):
         reason = find(conditions, state).get("reason", "")
         has_budget = "differentialPrivacy" in (job["spec"].get("privacy") or {})  # which is planned for one job
-        if reason in WORTH_CONTINUING and (status.get("model") or {}).get("round") and not has_budget:
+        is_worth_continuing = reason in WORTH_CONTINUING or reason in failure_codes.CODES
+        if is_worth_continuing and (status.get("model") or {}).get("round") and not has_budget:
             return CONTINUE
         return WITHOUT_A_SERVER.get(reason, NEXT[state])
     if state == reasons.WRITE_REFUSED:
@@ -244,7 +245,7 @@ def _read_present_rows(job: Object) -> Iterator[SiloRow]:
     """Yields the rows, without an earlier failure where something else keeps the client from running now."""
     for row in silo_rows.read_all(job.get("status")):
         is_earlier = row.reason in OBSTACLES and not silo_rows.explains_failure(row.reason, row.failure)
-        yield replace(row, failure="", exception="") if is_earlier else row
+        yield replace(row, failure="", exception="", code="") if is_earlier else row
 
 
 def _advise_on_silos(unconnected: list[SiloRow]) -> str:
@@ -348,7 +349,9 @@ def _table(rows: list[Object], shown: int) -> Iterator[str]:
     ordered = rows if len(rows) <= shown else sorted(rows, key=_is_well)
     cells = [("SILO", "STATE", "ROUNDS", "PROBLEM")]
     for row in ordered[:shown]:
-        problem = ": ".join(filter(None, (row.get("failure"), row.get("exception") or row.get("reason"))))
+        problem = ": ".join(
+            filter(None, (row.get("code") or row.get("failure"), row.get("exception") or row.get("reason")))
+        )
         cells.append((row["name"], row["state"], row.get("rounds") or "-", _printable(problem) or "-"))
     yield from format_table(cells)
     others = Counter(row["state"] for row in ordered[shown:])

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Literal
 
-from umbel.common.contracts import job_states
+from umbel.common.contracts import failure_codes, job_states
 from umbel.common.contracts.absence_timeout import patience_seconds
 from umbel.common.contracts.silo_causes import ASK_SILO, SUBMIT_CHANGES
 from umbel.job import FederatedJob
@@ -188,6 +188,8 @@ def _find_new_outcome(obj: Object, observed: Observed, pod: PodState, now: float
             return JobOutcome(answer["phase"], answer["reason"] or answer["phase"], answer["message"], now)
         return None
     if pod.fault is not None:
+        if code := failure_codes.in_reason(pod.fault):
+            return JobOutcome(job_states.FAILED, code.name, pod.fault.partition(": ")[2], now)
         return JobOutcome(job_states.FAILED, reasons.SERVER_MISCONFIGURED, pod.fault, now)
     if has_begun(obj, observed):
         return None

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from umbel.common.contracts import exit_codes
+from umbel.common.contracts import exit_codes, failure_codes
 from umbel_operator.conditions import PULL_ERRORS, find, seconds
 from umbel_operator.hub import reasons
 from umbel_operator.hub.manifests.common import SERVER
@@ -115,9 +115,13 @@ def pod_state(
     ends = list(_terminations(container))
     fault = _fault(container, ends, config_failures)
     # An image that is too old will not get better, so its first exit counts as if all tries were used up.
-    mismatch = image_too_old(_fault(container, ends, TRIES) or "")
+    first_fault = _fault(container, ends, TRIES) or ""
+    mismatch = image_too_old(first_fault)
     if mismatch:
         return PodState(reasons.VERSION_MISMATCH, mismatch)
+    last_line = first_fault.rpartition("\n")[2]
+    if failure_codes.in_reason(last_line):  # nor will code that has failed on its sample
+        fault = last_line
     finished = [end for end in ends if end.get("exitCode") in FINISHED and end.get("finishedAt")]
     ended = seconds(finished[0]["finishedAt"]) if finished else None
     reason, message = _reason(status, container, ends)

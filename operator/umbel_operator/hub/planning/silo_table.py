@@ -81,7 +81,7 @@ def _remembered(view: JobView, row: Object) -> SiloRow:
     last = SiloRow.read(row)
     # These came from the silo's agent, which is asked anew.
     if last.failure == failure_report.POLICY or silo_rows.explains_failure(last.reason, last.failure):
-        last = replace(last, failure="")
+        last = replace(last, failure="", code="")
     silence = view.silence
     if silence is not None and silence.keeps_status and last.state in SESSION_STATES:
         state = last.state
@@ -96,7 +96,7 @@ def _current(view: JobView, silo: SiloStatus, server_row: SiloRow) -> dict[str, 
     """Adds what the silo's agent reports to what the server knows."""
     row = replace(server_row, state=_state(view, silo, server_row), reason="")
     if row.state == silo_rows.DENIED and silo.reason not in reasons.DENIALS:
-        row = replace(row, failure=failure_report.POLICY, exception="")
+        row = replace(row, failure=failure_report.POLICY, exception="", code="")
     elif silo.failure is not None and not row.failure and row.rounds != silo_rows.ALL:  # else it has recovered
         row = replace(row, failure=silo.failure.reason, exception=silo.failure.exception)
     if view.stage.outcome is not None and not row.rounds and silo.reason == "ApprovalPending":
@@ -163,7 +163,8 @@ def conditions(table: Iterable[Object], before: Object) -> Iterator[Condition]:
     failing = [row for row in parsed if row.failure]
     if failing:
         worst = next(reason for reason in failure_report.REASONS if any(row.failure == reason for row in failing))
-        yield Condition(reasons.SILOS_FAILING, "True", FAILURE_REASONS[worst], "\n".join(silo_rows.warnings(failing)))
+        reason = next((row.code for row in failing if row.code), FAILURE_REASONS[worst])
+        yield Condition(reasons.SILOS_FAILING, "True", reason, "\n".join(silo_rows.warnings(failing)))
     elif find(before.get("conditions"), reasons.SILOS_FAILING):
         yield Condition(reasons.SILOS_FAILING, "False", RECOVERED)
     # If no silo was in a round, then none was left out: the job has failed, or had nothing to train.

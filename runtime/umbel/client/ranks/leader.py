@@ -159,7 +159,7 @@ class Leader:
 
     def _cause(self) -> Failure | None:
         """Returns the failure from which the others follow: ranks raise when one of them is gone."""
-        return min(self._failures, key=lambda failure: failure.reason != MEMORY, default=None)
+        return min(self._failures, key=lambda failure: (not failure.code, failure.reason != MEMORY), default=None)
 
     async def _ask_all(self, request: Message, keep: bool) -> Any:
         if request["ask"] == "join":

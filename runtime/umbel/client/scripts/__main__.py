@@ -92,7 +92,7 @@ def main() -> int:
         return 1
     try:
         run.end()
-    except FrozenChanged as error:  # no line of the script is running
+    except Unsupported as error:  # no line of the script is running
         silo.send(_failed(error, os.path.basename(file))._replace(text=f"{os.path.basename(file)}: {error}"))
         return 1
     return 0
@@ -129,6 +129,10 @@ def _record_signals() -> Callable[[], str]:
 
 def _failed(error: BaseException, name: str) -> EndedBadly:
     failure = Failure.of(error)
+    return _describe_error(error, name, failure)._replace(code=failure.code)
+
+
+def _describe_error(error: BaseException, name: str, failure: Failure) -> EndedBadly:
     if isinstance(error, NotSaved):
         return EndedBadly(str(error), False, failure.reason, failure.exception)
     if isinstance(error, Unsupported):

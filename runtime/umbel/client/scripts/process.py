@@ -19,6 +19,7 @@ from typing import IO, Any
 from umbel.client.environment import workdir
 from umbel.client.environment.user_process import StartedBy, variables
 from umbel.client.scripts.start import ScriptStart
+from umbel.common.contracts.failure_codes import look_up
 from umbel.common.contracts.failure_report import CODE, KILLED, MEMORY, describe_end
 from umbel.common.processes.hash_seed import with_hash_seed
 from umbel.common.processes.popen import start_module
@@ -35,7 +36,7 @@ from umbel.script.messages import (
     Trained,
     Validated,
 )
-from umbel.sdk.api import FailedAfterLoop, ScriptFailed, Unsuitable
+from umbel.sdk.api import FailedAfterLoop, ScriptFailed, Unsuitable, WrongResult
 from umbel.sdk.reported_metrics import Remark
 from umbel.sdk.step_counter import StepCounter
 from umbel.sizing.machine import name_memory_limit
@@ -185,6 +186,10 @@ class ScriptProcess:
             return message
         if self._has_terminal and message.exception == BdbQuit.__name__:
             raise BdbQuit
+        if code := look_up(message.code):
+            wrong = WrongResult(code)
+            wrong.args = (message.text,)  # it has the detail and the script's line
+            raise _attach_failure(wrong, message.reason, message.exception)
         failed = FailedAfterLoop if message.after_loop else ScriptFailed
         refused = SpoiledModel if message.spoils_model else FinalError if message.is_final else Unsuitable
         kind = refused if message.misuse else failed

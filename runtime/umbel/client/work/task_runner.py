@@ -382,7 +382,10 @@ class TaskRunner:
         try:
             await self._code.count()
         except CodeFault as error:
-            log.error("%s; keeping the silo's last count", error)
+            if error.why and error.why.code:
+                self._broken(error)
+            else:
+                log.error("%s; keeping the silo's last count", error)
             return
         if self._code.examples not in (before, 0):  # a device without examples disconnects instead
             self._protection.declares(self._code.examples)

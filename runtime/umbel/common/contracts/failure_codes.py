@@ -22,6 +22,10 @@ class FailureCode(NamedTuple):
     text: str
     remedy: str
 
+    @property
+    def message(self) -> str:
+        return f"{self.text}; {self.remedy}"
+
 
 CODES: Final[dict[str, FailureCode]] = {}
 
@@ -31,7 +35,29 @@ def _define(name: str, text: str, remedy: str) -> FailureCode:
     return CODES[name]
 
 
+def look_up(name: object) -> FailureCode | None:
+    """Returns the code that another process has named: `UNKNOWN` if only a later release has it, None for no name."""
+    return CODES.get(name, UNKNOWN) if isinstance(name, str) and name else None
+
+
+def in_reason(reason: str) -> FailureCode | None:
+    """Returns the code of a job's reason, which has the form ``Name`` or ``Name: message``."""
+    return CODES.get(reason.partition(":")[0])
+
+
+UNKNOWN: Final = _define(
+    "WrongResult",
+    "the job's code would give a wrong result, for a reason that only a later release of Umbel can name",
+    "see the silo's log, or upgrade Umbel",
+)
+
 # ---- updates
+
+CODE_KEEPS_FAILING: Final = _define(
+    "CodeKeepsFailing",
+    "a listed silo's code keeps failing, so the model would lack its data",
+    "correct the failure that the silo's row shows, or set spec.rounds.quorum to go on without failing silos",
+)
 
 # ---- metrics
 

@@ -1,10 +1,10 @@
-"""What may be said outside a silo about a failure in it: one of five reasons, and where the code raised.
+"""What may be said outside a silo about a failure in it: one of five reasons, a code, and where the code raised.
 
 A job's author cannot read a silo's log, and an exception's message may quote the silo's data. So the message never
-leaves. The reason always does. The exception's type, file and line leave only if the site allows it.
+leaves. The reason and the code always do. The exception's type, file and line leave only if the site allows it.
 
 A reason follows from an exception's type, and never from its message. One of Umbel's own exceptions declares its reason
-in the class attribute ``failure``.
+in the class attribute ``failure``, and its entry of `umbel.common.contracts.failure_codes` in the attribute ``code``.
 """
 
 from __future__ import annotations
@@ -16,9 +16,10 @@ import signal
 import sys
 import traceback
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from typing import Final
 
+from umbel.common.contracts.failure_codes import FailureCode, look_up
 from umbel.errors import UmbelError, is_library
 
 CODE: Final = "Code"  # the job's code raised, crashed, or returned what cannot be sent
@@ -44,10 +45,16 @@ GPU_FULL = "the GPU is out of memory, so use smaller batches, or a GPU that no o
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """Why a silo failed. ``exception`` is like ``KeyError in client.py, line 12``, or empty."""
+    """Why a silo failed.
+
+    Attributes:
+        exception: Like ``KeyError in client.py, line 12``, or empty.
+        code: The name of a `FailureCode`, or empty.
+    """
 
     reason: str
     exception: str = ""
+    code: str = ""
 
     @classmethod
     def of(cls, error: BaseException, client: str = "") -> Failure:
@@ -56,14 +63,16 @@ class Failure:
         Args:
             client: The job's client as ``module:object``. Its package counts as the job's code even if it is installed.
         """
-        return cls(reason_of(error), exception_text(error, client))
+        code = code_of(error)
+        return cls(reason_of(error), exception_text(error, client), code.name if code else "")
 
     @classmethod
     def read(cls, given: object) -> Failure | None:
         """Reads what `as_json` has made, from a source that is not trusted. Returns None if it names no reason."""
         if not isinstance(given, Mapping) or given.get("reason") not in REASONS:
             return None
-        return cls(given["reason"], bounded(given.get("exception")))
+        code = look_up(given.get("code"))
+        return cls(given["reason"], bounded(given.get("exception")), code.name if code else "")
 
     @classmethod
     def in_message(cls, message: str | bytes) -> Failure | None:
@@ -76,10 +85,10 @@ class Failure:
 
     def shared(self, with_exception: bool) -> Failure:
         """Returns what may leave the silo."""
-        return self if with_exception else Failure(self.reason)
+        return self if with_exception else Failure(self.reason, code=self.code)
 
     def as_json(self) -> dict[str, str]:
-        return {"reason": self.reason} | ({"exception": self.exception} if self.exception else {})
+        return {field: value for field, value in asdict(self).items() if value}
 
 
 def bounded(text: object, longest: int = LONGEST) -> str:
@@ -113,6 +122,19 @@ def reason_of(error: BaseException) -> str:
             if declared in (MEMORY, DATA, POLICY, MODEL):
                 return str(declared)
     return CODE
+
+
+def code_of(error: BaseException) -> FailureCode | None:
+    """Returns the code of this exception, or of one that it replaces, also with ``from None``."""
+    each: BaseException | None = error
+    for _ in range(MOST_CAUSES):
+        if each is None:
+            break
+        code = getattr(each, "code", None) if isinstance(each, UmbelError) else None
+        if isinstance(code, FailureCode):
+            return code
+        each = each.__cause__ or each.__context__
+    return None
 
 
 def exception_text(error: BaseException, client: str = "") -> str:

@@ -12,6 +12,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from umbel.common.contracts.failure_codes import look_up
 from umbel.common.contracts.failure_report import CODE, DATA, MEMORY, MODEL, POLICY, REASONS, bounded
 from umbel.common.contracts.silo_causes import (
     ALLOCATION_ENDED,
@@ -106,6 +107,7 @@ class SiloRow:
         rounds: In how many of the committed rounds the silo took part, or for a test silo in how many evaluations. Set
             only once the job has ended.
         reason: Why the silo is not connected, as far as the hub knows.
+        code: The name of the failure's ``FailureCode``, if it has one.
     """
 
     name: str
@@ -114,12 +116,14 @@ class SiloRow:
     exception: str = ""
     rounds: str = ""
     reason: str = ""
+    code: str = ""
 
     @classmethod
     def read(cls, given: object) -> SiloRow:
         """Reads a row from JSON. Text is bounded, and an invalid field is dropped."""
         fields = given if isinstance(given, Mapping) else {}
         failure = _one_of(REASONS, fields.get("failure"))
+        code = look_up(fields.get("code"))
         return cls(
             name=bounded(fields.get("name"), LONGEST_NAME),
             state=_one_of(STATES, fields.get("state")) or UNKNOWN,
@@ -127,6 +131,7 @@ class SiloRow:
             exception=bounded(fields.get("exception")) if failure else "",
             rounds=_one_of(ROUNDS, fields.get("rounds")),
             reason=bounded(fields.get("reason")),
+            code=code.name if failure and code else "",
         )
 
     def as_json(self) -> dict[str, str]:
@@ -206,6 +211,9 @@ def find_trouble(row: SiloRow) -> Cause | None:
     """Returns the most exact cause for which a silo fails or its client does not run; None if none is known."""
     if not row.failure or explains_failure(row.reason, row.failure):
         return TROUBLES.get(row.reason)
+    if code := look_up(row.code):
+        text = code.text.replace("{", "{{").replace("}", "}}")
+        return Cause(f"{code.name} in {{}}: {text}", code.remedy)
     return NOT_FINITE if row.exception.partition(" ")[0] == "NotFiniteError" else FAILED[row.failure]
 
 

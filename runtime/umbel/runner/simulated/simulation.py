@@ -18,10 +18,12 @@ from umbel.client.loader import LoadError, imports_from, load
 from umbel.client.scripts.client import ScriptClient
 from umbel.common import files
 from umbel.common.contracts import job_states
+from umbel.common.contracts.failure_codes import FailureCode
+from umbel.common.contracts.failure_report import code_of
 from umbel.common.contracts.gain_baselines import MetricExtremes
 from umbel.core.gain_keeper import NO_COMPARISON
 from umbel.core.round_record import RoundRecord
-from umbel.errors import CliError
+from umbel.errors import CliError, UmbelError
 from umbel.manifest.checks.defaults import describe_defaults
 from umbel.manifest.checks.risks import ineffective
 from umbel.partition import parts
@@ -193,8 +195,22 @@ def simulate(
         with _logged(log), imports_from(source):
             plan = prepared(plan, run.server_state, source, presenter.note)
             return _train(run, plan, presenter, replace(machines, source=source, log=str(log)), faults)
-    except (ClientError, LoadError, InitialModelError, ModelUriError, LayoutError) as error:
-        raise CliError(f"{error} (see {log})") from error
+    except UmbelError as error:
+        if code := code_of(error):
+            presenter.note(str(error))
+            return _fail_with_code(run, code)
+        if isinstance(error, ClientError | LoadError | InitialModelError | ModelUriError | LayoutError):
+            raise CliError(f"{error} (see {log})") from error
+        raise
+
+
+def _fail_with_code(run: RunDirectory, code: FailureCode) -> SimulationResult:
+    """Ends the simulation as a server would end the job. The error's own text may quote data, so it is not stored."""
+    run.facts.outcome = job_states.FAILED
+    run.facts.reason = f"{code.name}: {code.message}"
+    run.save()
+    write_report(run)
+    return SimulationResult(job_states.FAILED, run.facts.reason, rounds=0, recent=(), seconds=0.0, simulated=0.0)
 
 
 def _train(

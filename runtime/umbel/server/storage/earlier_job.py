@@ -24,6 +24,7 @@ from umbel.sdk.data_names import listed
 from umbel.server.storage import tensors
 from umbel.server.storage.checkpoint_store import CheckpointError, CheckpointStore, LoadedCheckpoint
 from umbel.server.storage.compatibility import check_compatible
+from umbel.server.telemetry.silo_table import forget_failures
 from umbel.tensors.layout import Layout
 
 
@@ -110,7 +111,7 @@ def take_over(
     saved.absences = Absences()
     saved.examples = SavedExamples()  # a new job may have new data
     saved.reopen()
-    state = {**loaded.state, "engine": saved.to_json(), "settings": state_settings(job)}
+    state = {**forget_failures(loaded.state), "engine": saved.to_json(), "settings": state_settings(job)}
     best = state.get("board", {}).get("best")
     if best and not _is_intact(state_folder / "best", best):
         print(

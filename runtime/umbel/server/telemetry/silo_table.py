@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from umbel.common import files
-from umbel.common.contracts import job_states, silo_rows
+from umbel.common.contracts import failure_codes, job_states, silo_rows
 from umbel.common.contracts.failure_report import Failure
 from umbel.common.contracts.silo_rows import SiloRow
 from umbel.job import FederatedJob
@@ -230,7 +230,8 @@ class SiloTable:
             return [self._live_row(name, is_paused=name in paused) for name in names]
         if self._final is None:
             self._final = [self._final_row(name, job_failed=phase == job_states.FAILED) for name in names]
-            if reason in AT_ONCE:  # there was no round to miss
+            is_before_round_1 = reason in failure_codes.CODES and self.attendance.every is None
+            if reason in AT_ONCE or is_before_round_1:  # there was no round to miss
                 self._final = [replace(row, rounds="") for row in self._final]
         return self._final
 
@@ -274,4 +275,11 @@ class SiloTable:
 
 
 def _row(silo: str, state: str, failure: Failure | None) -> SiloRow:
-    return SiloRow(silo, state, failure.reason, failure.exception) if failure else SiloRow(silo, state)
+    if failure is None:
+        return SiloRow(silo, state)
+    return SiloRow(silo, state, failure.reason, failure.exception, code=failure.code)
+
+
+def forget_failures(state: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns a checkpoint's state for a job that goes on after its end. The code may have been corrected since."""
+    return {**state, "silos": {**state["silos"], "failed": {}}} if "silos" in state else dict(state)
