@@ -149,7 +149,7 @@ class Update:
     Attributes:
         parameters: The whole model after training, by name, in the shapes that were received. Other float types are
             cast. Tensors of ``spec.model.localParameters`` may be included; they stay in the silo.
-        metrics: Numbers by name. The server takes ``loss`` and the names in ``spec.metrics``, and ignores others.
+        metrics: Numbers by name. Only ``loss`` and the means in ``spec.metrics`` are sent.
         gradients: Whether ``parameters`` holds gradients instead of weights. `from_gradients` sets it.
 
     Example:

@@ -262,14 +262,16 @@ class Algorithm(_message.Message):
     def __init__(self, name: _Optional[str] = ..., parameters: _Optional[_Mapping[str, float]] = ..., broadcasts: _Optional[_Iterable[str]] = ..., replies: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Metric(_message.Message):
-    __slots__ = ("name", "min", "max")
+    __slots__ = ("name", "min", "max", "pooled_only")
     NAME_FIELD_NUMBER: _ClassVar[int]
     MIN_FIELD_NUMBER: _ClassVar[int]
     MAX_FIELD_NUMBER: _ClassVar[int]
+    POOLED_ONLY_FIELD_NUMBER: _ClassVar[int]
     name: str
     min: float
     max: float
-    def __init__(self, name: _Optional[str] = ..., min: _Optional[float] = ..., max: _Optional[float] = ...) -> None: ...
+    pooled_only: bool
+    def __init__(self, name: _Optional[str] = ..., min: _Optional[float] = ..., max: _Optional[float] = ..., pooled_only: bool = ...) -> None: ...
 
 class Layout(_message.Message):
     __slots__ = ("tensors", "frozen")
@@ -341,8 +343,10 @@ class Decline(_message.Message):
     def __init__(self, round: _Optional[int] = ..., attempt: _Optional[int] = ..., phase: _Optional[_Union[Phase, str]] = ..., reason: _Optional[_Union[DeclineReason, str]] = ..., after_loop: bool = ..., late_report: bool = ..., failure: _Optional[_Union[Failure, _Mapping]] = ...) -> None: ...
 
 class Stored(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("files_not_kept",)
+    FILES_NOT_KEPT_FIELD_NUMBER: _ClassVar[int]
+    files_not_kept: bool
+    def __init__(self, files_not_kept: bool = ...) -> None: ...
 
 class Leaving(_message.Message):
     __slots__ = ("requeues",)
@@ -600,7 +604,7 @@ class UpdateFrame(_message.Message):
     def __init__(self, header: _Optional[_Union[UpdateHeader, _Mapping]] = ..., data: _Optional[bytes] = ..., commit: _Optional[_Union[Commit, _Mapping]] = ...) -> None: ...
 
 class UpdateHeader(_message.Message):
-    __slots__ = ("job_uid", "round", "attempt", "epoch", "length", "steps_done", "steps_planned", "gradients", "scalars", "codec", "receipt", "buffer_values", "cut_short", "columns", "resumed", "closing", "best_round", "by_trainer", "restored_round", "lost_rounds", "offset")
+    __slots__ = ("job_uid", "round", "attempt", "epoch", "length", "steps_done", "steps_planned", "gradients", "scalars", "codec", "receipt", "buffer_values", "cut_short", "columns", "resumed", "closing", "best_round", "by_trainer", "restored_round", "lost_rounds", "means_checked", "offset")
     class ScalarsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -628,6 +632,7 @@ class UpdateHeader(_message.Message):
     BY_TRAINER_FIELD_NUMBER: _ClassVar[int]
     RESTORED_ROUND_FIELD_NUMBER: _ClassVar[int]
     LOST_ROUNDS_FIELD_NUMBER: _ClassVar[int]
+    MEANS_CHECKED_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     job_uid: str
     round: int
@@ -649,8 +654,9 @@ class UpdateHeader(_message.Message):
     by_trainer: bool
     restored_round: int
     lost_rounds: int
+    means_checked: bool
     offset: int
-    def __init__(self, job_uid: _Optional[str] = ..., round: _Optional[int] = ..., attempt: _Optional[int] = ..., epoch: _Optional[int] = ..., length: _Optional[int] = ..., steps_done: _Optional[int] = ..., steps_planned: _Optional[int] = ..., gradients: bool = ..., scalars: _Optional[_Mapping[str, float]] = ..., codec: _Optional[str] = ..., receipt: _Optional[int] = ..., buffer_values: bool = ..., cut_short: bool = ..., columns: _Optional[_Iterable[str]] = ..., resumed: bool = ..., closing: bool = ..., best_round: _Optional[int] = ..., by_trainer: bool = ..., restored_round: _Optional[int] = ..., lost_rounds: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
+    def __init__(self, job_uid: _Optional[str] = ..., round: _Optional[int] = ..., attempt: _Optional[int] = ..., epoch: _Optional[int] = ..., length: _Optional[int] = ..., steps_done: _Optional[int] = ..., steps_planned: _Optional[int] = ..., gradients: bool = ..., scalars: _Optional[_Mapping[str, float]] = ..., codec: _Optional[str] = ..., receipt: _Optional[int] = ..., buffer_values: bool = ..., cut_short: bool = ..., columns: _Optional[_Iterable[str]] = ..., resumed: bool = ..., closing: bool = ..., best_round: _Optional[int] = ..., by_trainer: bool = ..., restored_round: _Optional[int] = ..., lost_rounds: _Optional[int] = ..., means_checked: bool = ..., offset: _Optional[int] = ...) -> None: ...
 
 class Held(_message.Message):
     __slots__ = ("offset",)
@@ -667,7 +673,7 @@ class Commit(_message.Message):
     def __init__(self, digest: _Optional[bytes] = ..., padding: _Optional[bytes] = ...) -> None: ...
 
 class Evaluation(_message.Message):
-    __slots__ = ("job_uid", "round", "attempt", "epoch", "num_examples", "metrics", "pooled", "columns", "baselines")
+    __slots__ = ("job_uid", "round", "attempt", "epoch", "num_examples", "metrics", "pooled", "columns", "baselines", "means_checked")
     class MetricsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -698,6 +704,7 @@ class Evaluation(_message.Message):
     POOLED_FIELD_NUMBER: _ClassVar[int]
     COLUMNS_FIELD_NUMBER: _ClassVar[int]
     BASELINES_FIELD_NUMBER: _ClassVar[int]
+    MEANS_CHECKED_FIELD_NUMBER: _ClassVar[int]
     job_uid: str
     round: int
     attempt: int
@@ -707,7 +714,8 @@ class Evaluation(_message.Message):
     pooled: _containers.MessageMap[str, Cells]
     columns: _containers.RepeatedScalarFieldContainer[str]
     baselines: _containers.ScalarMap[str, float]
-    def __init__(self, job_uid: _Optional[str] = ..., round: _Optional[int] = ..., attempt: _Optional[int] = ..., epoch: _Optional[int] = ..., num_examples: _Optional[int] = ..., metrics: _Optional[_Mapping[str, float]] = ..., pooled: _Optional[_Mapping[str, Cells]] = ..., columns: _Optional[_Iterable[str]] = ..., baselines: _Optional[_Mapping[str, float]] = ...) -> None: ...
+    means_checked: bool
+    def __init__(self, job_uid: _Optional[str] = ..., round: _Optional[int] = ..., attempt: _Optional[int] = ..., epoch: _Optional[int] = ..., num_examples: _Optional[int] = ..., metrics: _Optional[_Mapping[str, float]] = ..., pooled: _Optional[_Mapping[str, Cells]] = ..., columns: _Optional[_Iterable[str]] = ..., baselines: _Optional[_Mapping[str, float]] = ..., means_checked: bool = ...) -> None: ...
 
 class Cells(_message.Message):
     __slots__ = ("kind", "keys", "values", "squared_deviations", "subgroups")

@@ -61,6 +61,27 @@ CODE_KEEPS_FAILING: Final = _define(
 
 # ---- metrics
 
+METRIC_NOT_POOLED: Final = _define(
+    "MetricNotPooled",
+    "a metric is a plain number, and its mean over the silos need not be its value on the pooled data",
+    "compute it with umbel.metrics, or set mean: true in spec.metrics if it is a mean over examples",
+)
+METRIC_NOT_COUNTED: Final = _define(
+    "MetricNotCounted",
+    "a precision, recall or AUC is a plain number, which DP-SGD cannot count by example",
+    "compute it with umbel.metrics",
+)
+METRIC_NOT_A_NUMBER: Final = _define(
+    "MetricNotANumber",
+    "an evaluation has no single number for a metric",
+    "return a dict with one number for each name, such as a macro average in place of a value for each class",
+)
+METRIC_LOGGED_TOO_LATE: Final = _define(
+    "MetricLoggedTooLate",
+    "a Keras callback sets one of the job's metrics after they were pooled, so it is each silo's own value",
+    "compute it with umbel.keras.ComputeMetrics",
+)
+
 # ---- scripts
 
 # ---- the length of a script
