@@ -230,6 +230,16 @@ class Spec(PartWithUnset):
         return frozenset(silo.name for silo in self.silos if silo.role == "Evaluate")
 
     @property
+    def is_uncapped(self) -> bool:
+        """Whether only the end of the scripts' loops limits the rounds. `rounds.total` then resolves to UNCAPPED."""
+        return self.app.script is not None and not self.rounds.has_total
+
+    @property
+    def round_cap(self) -> int | None:
+        """`rounds.total` as it is shown to users. It is None for a script without a cap."""
+        return None if self.is_uncapped else self.rounds.total
+
+    @property
     def only_evaluates(self) -> bool:
         """Whether all silos are test silos."""
         return bool(self.silos) and all(silo.role == "Evaluate" for silo in self.silos)
