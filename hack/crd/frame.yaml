@@ -202,7 +202,7 @@ spec:
                       format: int64
                       minimum: 0
                     total:
-                      description: The rounds to commit, from spec.rounds.total. Once Complete, those committed.
+                      description: The rounds to commit, from spec.rounds.total or a script's loop. Once Complete, those committed.
                       type: integer
                       format: int64
                       minimum: 0

@@ -95,7 +95,9 @@ OF_A_JOB: Final[Mapping[str, MetricDeclaration]] = {
     "fl_federatedjob_waiting": MetricDeclaration("1 for the reason why no round can open or end.", {"reason": WAITING}),
     "fl_federatedjob_failed": MetricDeclaration("1 for the reason why the job has failed.", {"reason": FAILURES}),
     "fl_federatedjob_round": MetricDeclaration("The last committed round in the job's status."),
-    "fl_federatedjob_rounds_target": MetricDeclaration("spec.rounds.total; absent for an analysis or a program."),
+    "fl_federatedjob_rounds_target": MetricDeclaration(
+        "spec.rounds.total, or the length of a script's loop; absent if unknown, or for an analysis or a program."
+    ),
     "fl_federatedjob_rounds_abandoned_in_a_row": MetricDeclaration("Attempts abandoned since the last commit."),
     "fl_federatedjob_rounds_withheld_in_a_row": MetricDeclaration(
         "Committed rounds, up to the last, that each withheld a declared metric; at most 20."

@@ -26,7 +26,7 @@ from umbel.report import records
 from umbel.report.by_silo import by_silo_lines
 from umbel.report.gains import gain_lines, gains_in
 from umbel.report.scaling import scaling_lines
-from umbel.report.units import in_rounds, in_seconds, quoted, short
+from umbel.report.units import describe_length, in_seconds, quoted, short
 from umbel.runner import datasets, tables
 from umbel.runner.directory import RunDirectory, fresh_path
 from umbel.runner.model_records import read_model_record
@@ -176,7 +176,7 @@ def _describe_size(plan: SimulationPlan) -> str:
     rounds = plan.job.spec.rounds
     if plan.job.spec.only_evaluates:
         return f"an evaluation in {plan.population:,} virtual client{'s' * (plan.population > 1)}"
-    total = ("at most " if plan.job.spec.app.script else "") + in_rounds(rounds.total)
+    total = describe_length(plan.job.spec.round_cap, has_script=bool(plan.job.spec.app.script))
     if plan.baseline:
         how = "all data in one place" if plan.baseline == "central" else f"{plan.evaluators:,} clients, each alone"
         return f"{how}, {total}"

@@ -58,7 +58,7 @@ class Report:
     job: str
     outcome: str
     reason: str
-    total: int
+    total: int | None  # None for a script without a cap
     settings: Mapping[str, str]
     records: Sequence[Record]
     energy: Energy = field(default_factory=Energy)
@@ -127,7 +127,7 @@ def _subtitle(report: Report) -> str:
     if report.outcome == job_states.COMPLETE and name in ENDINGS:
         rounds = in_rounds(max((record.round for record in report.records if record.committed), default=0))
         ending = ENDINGS[name].format(rounds).replace("all 1 round", "1 round")
-        if not report.total:
+        if report.total == 0:
             ending = "The model was evaluated without training."
         return f"{ending} {_sentence(message)}".strip()
     if message:
@@ -160,7 +160,7 @@ def _summarize_training(report: Report) -> list[tuple[str, str]]:
     restored, until_then = until_restored(records)
     values = final(until_then)
     noise = {name: f" ± {width:.2g}" for r in committed[-1:] for name, width in r.noise.items()}
-    model = f"model of round {restored}" if restored else "last model" if report.total else "initial model"
+    model = f"model of round {restored}" if restored else "last model" if report.total != 0 else "initial model"
     shown = [
         (f"{name}, {model}", f"{values[name]:.4g}{noise.get(name, '')}")
         for name in sorted(values, key=lambda n: (n == LOSS, n))[:4]
@@ -171,10 +171,10 @@ def _summarize_training(report: Report) -> list[tuple[str, str]]:
     up = sum(r.bytes_up for r in records)
     down = sum(r.bytes_down for r in records)
     rounds = str(len({r.round for r in committed}))  # a restore can commit a round twice
-    if not report.reason.startswith(reasons.SCRIPTS_ENDED):  # then the total was only a cap
+    if report.total and not report.reason.startswith(reasons.SCRIPTS_ENDED):  # then the total was only a cap
         rounds += f" of {report.total}"
     shown += [
-        ("rounds", rounds if report.total else "none (evaluation only)"),
+        ("rounds", rounds if report.total != 0 else "none (evaluation only)"),
         ("total round time", in_seconds(busy)),
         ("uploaded", in_bytes(up)),
         ("downloaded", in_bytes(down)),

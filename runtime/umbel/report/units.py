@@ -57,6 +57,13 @@ def in_percent(part: float) -> str:
     return f"{100 * part:.2g}%"
 
 
+def describe_length(cap: int | None, *, has_script: bool) -> str:
+    """Describes how long a job trains, given its ``Spec.round_cap``."""
+    if cap is None:
+        return "as many rounds as the script has"
+    return ("at most " if has_script else "") + in_rounds(cap)
+
+
 def in_rounds(count: int) -> str:
     return f"{count} round" if count == 1 else f"{count} rounds"
 

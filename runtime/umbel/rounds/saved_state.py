@@ -76,11 +76,13 @@ class SavedState:
     restored_round: int = 0  # the earlier one whose model those updates are; 0 if there is none
     closed_unchanged: bool = False  # the closing round has not changed the model
     late_report: bool = False  # a script has called `report` after its loop, without a closing round
+    cut_short: bool = False  # the job's end has ended the loop of a script
     unreported: tuple[str, ...] = ()  # the metrics of model.keep and stopWhen that all evaluations so far have lacked
     withheld: dict[str, str] = field(default_factory=dict)  # `Evaluated.withheld` of all evaluations so far
     unevaluated_silos: int = 0  # those that an evaluation job's results lack
     queued_test_silos: int = 0  # those that the latest evaluation lacks because they were queued
     without_best: int = 0  # silos whose closing updates did not have the best weights
+    script_rounds: int = 0  # of the script's loop on the sample; 0 if unknown
     inherited: int = 0  # rounds of the job that this one continues
     ending: tuple[str, ...] = ()  # the reason and the message of Complete, which waits for the ends of the scripts
     partial_work: UpdateCounts = field(default_factory=UpdateCounts)
@@ -147,6 +149,7 @@ class SavedState:
         self.active_seconds = 0.0
         self.pace.queue_seconds = 0.0
         self.ending = ()
+        self.cut_short = False
         self.stopping.stale = 0
         self.stopping.far = 0
         self.partial_work = UpdateCounts(self.partial_work.updates, self.partial_work.partial)
@@ -163,11 +166,13 @@ class SavedState:
             **({"restored_round": self.restored_round} if self.restored_round else {}),
             **({"closed_unchanged": True} if self.closed_unchanged else {}),
             **({"late_report": True} if self.late_report else {}),
+            **({"cut_short": True} if self.cut_short else {}),
             **({"unreported": list(self.unreported)} if self.unreported else {}),
             **({"withheld": dict(self.withheld)} if self.withheld else {}),
             **({"unevaluated_silos": self.unevaluated_silos} if self.unevaluated_silos else {}),
             **({"queued_test_silos": self.queued_test_silos} if self.queued_test_silos else {}),
             **({"without_best": self.without_best} if self.without_best else {}),
+            **({"script_rounds": self.script_rounds} if self.script_rounds else {}),
             **({"inherited": self.inherited} if self.inherited else {}),
             **({"ending": list(self.ending)} if self.ending else {}),
             **({"initial": asdict(self.initial)} if self.initial else {}),
@@ -199,11 +204,13 @@ class SavedState:
             restored_round=data.get("restored_round", 0),
             closed_unchanged=data.get("closed_unchanged", False),
             late_report=data.get("late_report", False),
+            cut_short=data.get("cut_short", False),
             unreported=tuple(data.get("unreported", ())),
             withheld=dict(data.get("withheld", {})),
             unevaluated_silos=data.get("unevaluated_silos", 0),
             queued_test_silos=data.get("queued_test_silos", 0),
             without_best=data.get("without_best", 0),
+            script_rounds=data.get("script_rounds", 0),
             inherited=data.get("inherited", 0),
             ending=tuple(data.get("ending", ())),
             partial_work=UpdateCounts(**data.get("partial_work", {})),

@@ -77,7 +77,15 @@ class FailedAfterLoop(ScriptFailed):
 
 
 class Done(UmbelError):
-    """The answer of a script that has ended, or that does not validate the task's model. It is no failure."""
+    """The answer of a script that has ended, or that does not validate the task's model. It is no failure.
+
+    Args:
+        cut_short: The job's end has ended the script's loop.
+    """
+
+    def __init__(self, text: str = "", *, cut_short: bool = False) -> None:
+        super().__init__(text)
+        self.cut_short = cut_short
 
 
 class DoneAfterLateReport(Done):

@@ -61,6 +61,7 @@ class SimulationPlan:
         by_site: Whether the final models are evaluated at each silo.
         seeks_best_round: Whether a baseline's clients also measure the rounds that the job does not evaluate.
         given_data: The datasets whose paths come from an option, and not from simulation.yaml.
+        script_rounds: The rounds of the script's loop on the sample, or 0 if they are unknown.
         trials: Each silo's metrics of its training alone, for spec.results.compareWith.
     """
 
@@ -78,6 +79,7 @@ class SimulationPlan:
     by_site: bool = False
     seeks_best_round: bool = False
     given_data: tuple[str, ...] = ()
+    script_rounds: int = 0
     trials: Mapping[str, TrialMetrics] = dataclasses.field(default_factory=dict)
 
     @cached_property

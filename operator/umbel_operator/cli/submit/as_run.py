@@ -98,7 +98,7 @@ def to_status(job: Object) -> Status:
     state = job_state(job)
     rounds = status.get("round") or {}
     committed = rounds.get("number", 0)
-    total = rounds.get("total", 0)
+    total = rounds.get("total", None if spec.get("app", {}).get("script") else 0)
     condition = find(status.get("conditions"), state if state in ENDED else reasons.PROGRESSING)
     asks_questions = state == reasons.TRAINING and runs_program(spec)
     rows = silo_rows.read_all(status)
@@ -111,7 +111,7 @@ def to_status(job: Object) -> Status:
         phase=state,
         reason=PROGRAM_RUNNING if asks_questions else condition.get("reason", ""),
         message=bounded(rounds.get("progress") if asks_questions else condition.get("message"), MESSAGE_CHARACTERS),
-        round=min(committed + 1, total) if state in IN_A_ROUND else committed,
+        round=committed + (state in IN_A_ROUND and (total is None or committed < total)),
         attempt=1,
         total=total,
         members=len(rows),

@@ -107,7 +107,7 @@ def _server_objects(view: JobView) -> Iterator[Object]:
             stateful_set = unless_made_earlier(beside, stateful_set, _live(view, stateful_set))
     annotations = {
         **_reader_annotations(stateful_set["spec"]["template"]["spec"], view.settings),
-        names.TOTAL: str(job.spec.rounds.total),
+        names.TOTAL: str(job.spec.round_cap or 0),
     }
     volume = server.volume(identity, job, {**annotations, **_outcome_annotations(view)})
     if not ended or key(volume) in observed.objects:  # a volume that was removed after the job's end is not made again

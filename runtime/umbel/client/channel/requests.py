@@ -153,6 +153,7 @@ class DeclinedReply:
     done: bool = False  # see `umbel.sdk.api.Done`
     after_loop: bool = False  # see `umbel.sdk.api.FailedAfterLoop`
     late_report: bool = False  # see `umbel.sdk.api.DoneAfterLateReport`
+    cut_short: bool = False  # see `umbel.sdk.api.Done`
 
 
 Result = TrainingReply | EvaluationReply | DeclinedReply

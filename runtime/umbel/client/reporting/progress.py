@@ -9,6 +9,7 @@ import logging
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from umbel.common.contracts.script_length import UNCAPPED
 from umbel.wire import umbel_pb2 as pb
 
 events = logging.getLogger("umbel.progress")
@@ -22,7 +23,7 @@ class RoundEnded:
     """The end of a round.
 
     Attributes:
-        total: The job's number of rounds, or 0 if no task has stated it.
+        total: The job's number of rounds, or 0 if it has no cap, or no task has stated it.
         metrics: The pooled metrics, if they were released for this round.
     """
 
@@ -57,7 +58,7 @@ class RoundProgress:
         self._total = 0
 
     def note_task(self, task: pb.Task) -> None:
-        self._total = task.rounds
+        self._total = 0 if task.rounds == UNCAPPED else task.rounds
         self._end_round(task.committed.pooled_round, task.committed)
         # A training is sent before the last round's metrics are released, so those come only with the task after it.
         awaits_metrics = task.phase == pb.TRAIN and self._last_evaluated == task.round - 1

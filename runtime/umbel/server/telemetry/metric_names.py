@@ -81,7 +81,7 @@ METRICS: dict[str, DeclaredMetric] = {
     ),
     "fl_job_status_phase": _gauge("1 for the phase that the job is in.", phase=job_states.PHASES),
     "fl_job_round": _gauge("The last committed round."),
-    "fl_job_rounds_target": _gauge("spec.rounds.total."),
+    "fl_job_rounds_target": _gauge("spec.rounds.total, or the length of a script's loop; absent if unknown."),
     "fl_privacy_epsilon": _gauge("The epsilon that the job has spent, at its delta.", when_known=True),
     "fl_privacy_epsilon_budget": _gauge("spec.privacy.differentialPrivacy.epsilon.", when_known=True),
     "fl_round_start_timestamp_seconds": _gauge("Unix time when the last released round opened."),
