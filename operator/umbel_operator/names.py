@@ -31,6 +31,7 @@ FAILURE = f"{PREFIX}/failure"
 # A model volume gets these, and its job's SUBMITTER and FETCHED, when the job is deleted.
 DELETED = f"{PREFIX}/deleted"  # the time
 UNTRAINED = f"{PREFIX}/untrained"  # "true" if no round was committed
+OUTPUT_ERROR = f"{PREFIX}/output-error"  # why the model is not at spec.model.output.uri
 READER = f"{PREFIX}/reader"  # annotation of a model volume: pull secrets and placement for a pod that reads it
 SERVER_ADDRESS = f"{PREFIX}/server-address"  # annotation of a FederatedClient: where the entrance reaches its server
 AGENT_REPORT = f"{PREFIX}/agent"  # annotation of an agent's Lease

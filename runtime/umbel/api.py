@@ -139,6 +139,11 @@ class Run:
         return RunDirectory.open(self.path).report
 
     @property
+    def output_error(self) -> str:
+        """Why the upload to ``spec.model.output.uri`` has failed, although the job is Complete; otherwise empty."""
+        return RunDirectory.open(self.path).facts.output_error
+
+    @property
     def warnings(self) -> list[str]:
         """What did not go as asked, although the job may be Complete."""
         return reporting.all_warnings(RunDirectory.open(self.path))
@@ -263,6 +268,8 @@ def run(
             raise CliError(f"{ended.reason} (see {directory.server_log})")
     for warning in final_rows.warnings(directory):
         QuietPresenter().note(warning)
+    if directory.facts.output_error:
+        QuietPresenter().note(f"warning: {directory.facts.output_error}")
     return Run(ended.outcome, ended.reason, directory.path)
 
 

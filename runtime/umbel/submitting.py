@@ -141,10 +141,13 @@ class HubClient(Protocol):
 
     def attach(self, name: str, namespace: str | None) -> SubmittedJob: ...
 
-    def check_name(self, name: str, namespace: str | None, *, replace: bool, datasets: Mapping[str, str]) -> None:
-        """Checks that `start` would accept this job name. In a terminal, asks before replacing another user's job.
+    def check_name(
+        self, name: str, namespace: str | None, *, replace: bool, yes: bool, datasets: Mapping[str, str]
+    ) -> None:
+        """Checks that `start` would accept this job name.
 
         Args:
+            yes: Whether another user's job or an unfetched model may be deleted without asking.
             datasets: The new job's dataset by silo. If a job would be deleted, unknown names cause a warning first.
 
         Raises:

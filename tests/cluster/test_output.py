@@ -31,14 +31,14 @@ def test_the_model_lands_in_the_object_store(federation: Federation, troubled: s
         assert model["digest"] == f"sha256:{hashlib.sha256(store.fetch('stored.safetensors')).hexdigest()}"
 
 
-def test_a_store_that_refuses_does_not_fail_the_job(federation: Federation, troubled: str, store: Store) -> None:
+def test_a_store_that_refuses_fails_the_job_before_round_1(federation: Federation, troubled: str, store: Store) -> None:
     with store.secret_of_a_job("not-the-key"), job(federation, "unstored", troubled) as unstored:
-        unstored.until_complete()
-        told = unstored.condition("OutputWritten")
-        assert (told["status"], told["reason"]) == ("False", "OutputFailed")
+        assert unstored.until_ended() == "Failed"
+        told = unstored.condition("Failed")
+        assert told["reason"] == "ServerMisconfigured"
         assert "spec.model.output.uri" in told["message"]
         assert "not-the-key" not in json.dumps(unstored.get())
-        assert "uri" not in unstored.status["model"]
+        assert not unstored.status.get("history")
 
 
 @contextmanager

@@ -137,6 +137,8 @@ spec:
             {{- end }}
             {{- if .Values.crds.keep }}
             - --keep
+            {{- else if eq (toString .Values.uninstall.checkRelease) "false" }}
+            - --yes
             {{- end }}
           env:
             {{- include "umbel-hub.labelsVariable" . | nindent 12 }}

@@ -165,7 +165,7 @@ def _joining(join: str, url: str, api_url: str, api_ca: str, inner: str) -> Join
 @click.option("--keep", is_flag=True, help="Keep jobs and silos for a hub that is installed later; stop the servers.")
 @click.option("--timeout", default=240.0, show_default=True, help="Seconds to wait for jobs, servers and silos to end.")
 @click.option("--release", default="", metavar="NAME", help="Do nothing unless Helm is uninstalling this release.")
-@click.option("--yes", is_flag=True, help="Do not ask before deleting.")
+@click.option("--yes", is_flag=True, help="Do not ask before deleting. Required without a terminal.")
 def uninstall_command(
     kubeconfig: Path | None,
     context: str | None,
@@ -183,7 +183,7 @@ def uninstall_command(
     The command deletes jobs, silos and the certificate authority; with --keep it only stops the jobs' servers. Then it
     stops the operator and removes its finalizers. The chart runs this command before it is uninstalled.
 
-    In a terminal, it asks before it deletes anything.
+    It asks before it deletes anything.
     """
     from umbel_operator.helm_release import reason_to_stay
     from umbel_operator.hub.settings import HubSettings
@@ -211,7 +211,9 @@ def uninstall_command(
         )
         if fault:
             raise CliError(f"nothing was deleted: {fault}")
-    if not (keep or yes) and sys.stdin.isatty():  # nobody could answer the chart's hook, or a pipeline
+    if not (keep or yes or release or sys.stdin.isatty()):  # with a release, `helm uninstall` is the confirmation
+        raise CliError("nothing was deleted, because there is no terminal to ask for confirmation; add --yes or --keep")
+    if not (keep or yes) and sys.stdin.isatty():
         lost = with_hub(kubeconfig, context, what_is_lost, or_pod=True)
         click.echo(lost, err=True)
         if not click.confirm("Delete them?", err=True):

@@ -66,8 +66,14 @@ def choose_presenter(
 
 def print_outcome(run: RunDirectory, job: FederatedJob, result: RunResult, written: RunOutputs) -> int:
     """Prints how a job has ended, and where its results are. Returns the exit code."""
-    if job.spec.app.program:
-        return print_result(run, job)
+    code = print_result(run, job) if job.spec.app.program else _print_training(run, job, result, written)
+    if not run.facts.output_error:
+        return code
+    click.echo(f"The upload failed: {run.facts.output_error}\nCopy the results from {short(run.path)}", err=True)
+    return exit_codes.FAILED
+
+
+def _print_training(run: RunDirectory, job: FederatedJob, result: RunResult, written: RunOutputs) -> int:
     with_silos = records.read(run.history) if job.spec.results.by_silo or job.spec.test_silos else []
     if result.outcome == job_states.COMPLETE:
         click.echo(f"Complete{_final_summary(result, with_silos)}")

@@ -44,8 +44,13 @@ OF_A_BUILD = (*(field.name for field in fields(BuildSettings)), "forget_options"
     "--replace",
     "replaces",
     is_flag=True,
-    help="Delete an existing job with the same name, even if it is still running or another job needs it. In a "
-    "terminal, asks before deleting another user's job.",
+    help="Delete an existing job with the same name, even if it is still running or another job needs it.",
+)
+@click.option(
+    "--yes",
+    is_flag=True,
+    help="Do not ask before --replace deletes another user's job or an unfetched model. Required for that without a "
+    "terminal.",
 )
 @click.option("--no-build", is_flag=True, help="Run the manifest's image without rebuilding, even if files changed.")
 @build_options
@@ -61,6 +66,7 @@ def submit_command(
     out: Path | None,
     resume: Path | None,
     replaces: bool,
+    yes: bool,
     no_build: bool,
     forget_options: bool,
     namespace: str | None,
@@ -83,17 +89,27 @@ def submit_command(
     from it. Its retained model is kept. Ctrl-C stops waiting, but the job keeps running. Use `--resume` to wait again,
     even days later.
 
-    Exit codes: 0 Complete, 1 Failed, 2 an error in the manifest, the build or the access to the hub, 130 stopped.
+    Exit codes: 0 Complete, 1 Failed or not uploaded, 2 an error in the manifest, the build or the access to the hub,
+    130 stopped.
     """
     if resume is not None:
         _refuse_options(
-            "--resume DIR already specifies the job", "job", "out", "replaces", "no_build", "namespace", *OF_A_BUILD
+            "--resume DIR already specifies the job",
+            "job",
+            "out",
+            "replaces",
+            "yes",
+            "no_build",
+            "namespace",
+            *OF_A_BUILD,
         )
         run = _reopen(resume)
         place = HubPlace.read(run)
         # The noted context belongs to the noted kubeconfig.
         hub = connect(kubeconfig or place.kubeconfig, context or (None if kubeconfig else place.context))
         return _follow(hub, run, quiet=quiet)
+    if not replaces:
+        _refuse_options("only --replace asks for confirmation", "yes")
     if job is None:
         raise click.UsageError("specify a manifest (umbel submit job.yaml) or a job to keep waiting for (--resume DIR)")
 
@@ -113,7 +129,7 @@ def submit_command(
     namespace = _choose_namespace(namespace, metadata.get("namespace"))
     if metadata.get("name"):  # else the hub generates one
         datasets = {silo.name: silo.dataset for silo in loaded.spec.silos}
-        hub.check_name(metadata["name"], namespace, replace=replaces, datasets=datasets)
+        hub.check_name(metadata["name"], namespace, replace=replaces, yes=yes, datasets=datasets)
 
     if build is not None:
         _update_image(job, loaded, build)

@@ -50,6 +50,7 @@ class RunFacts:
         warnings: What has gone wrong in the training, as in `umbel.rounds.warnings`.
         remote: The silos on other machines, which connect to ``listen``.
         mixed: The datasets from simulation.yaml, if the user has given others.
+        output_error: Why the results are not at ``spec.model.output.uri``, or empty.
     """
 
     uid: str
@@ -69,6 +70,7 @@ class RunFacts:
     remote: list[str] = field(default_factory=list)
     listen: str = ""
     mixed: list[str] = field(default_factory=list)
+    output_error: str = ""
 
     def note_ending(self, outcome: str, message: str) -> None:
         """Keeps for the report what the job's last message warns of. A failure's message is in ``reason``."""

@@ -196,6 +196,7 @@ def write_results(run: RunDirectory, result: RunResult) -> RunOutputs:
         run.facts.outcome = result.outcome
         run.facts.reason = result.reason
         run.facts.warnings = list(result.status.warnings.values()) if result.status else []
+        run.facts.output_error = result.status.output_error if result.status else ""
         run.facts.note_ending(result.outcome, result.status.message if result.status else "")
         final_rows.store(run, result.status.silos if result.status else (), result.failures)
     # Unless the server has ended the job, its last status may be older than its newest checkpoint.

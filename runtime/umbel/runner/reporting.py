@@ -55,7 +55,12 @@ def for_notebook(run: RunDirectory) -> str:
 def all_warnings(run: RunDirectory) -> list[str]:
     """Returns the warnings about a run's data, its training and its silos."""
     of_silos = [text.removeprefix("warning: ") for text in final_rows.warnings(run)]
-    return [*datasets.mix_warnings(run.facts.mixed), *run.facts.warnings, *of_silos]
+    return [*_job_warnings(run), *of_silos]
+
+
+def _job_warnings(run: RunDirectory) -> list[str]:
+    facts = run.facts
+    return [*datasets.mix_warnings(facts.mixed), *facts.warnings, *filter(None, [facts.output_error])]
 
 
 def read_report(run: RunDirectory, job: FederatedJob, energy: Path | None) -> report_page.Report:
@@ -84,7 +89,7 @@ def read_report(run: RunDirectory, job: FederatedJob, energy: Path | None) -> re
         advice=final_rows.advice(run),
         has_model=run.model.exists(),
         model_record=read_model_record(run),
-        warnings=[*datasets.mix_warnings(run.facts.mixed), *run.facts.warnings],
+        warnings=_job_warnings(run),
     )
 
 

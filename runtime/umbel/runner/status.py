@@ -38,6 +38,7 @@ class Status:
         seconds_to_end: Until the job's expected end, at its measured pace. None until that is known.
         warnings: The text of each warning, by its kind.
         best: The round, path, metric and value of the best model. It is empty if none is kept.
+        output_error: Why the upload to ``spec.model.output.uri`` has failed. It is empty otherwise.
     """
 
     phase: str
@@ -60,6 +61,7 @@ class Status:
     seconds_to_end: float | None = None
     may_end_early: bool = False
     initial: records.Record | None = None  # with spec.evaluation.initial
+    output_error: str = ""
 
     @property
     def released(self) -> tuple[records.Record, ...]:
@@ -95,8 +97,17 @@ def parse(data: Mapping[str, Any]) -> Status:
         may_end_early=bool(data.get("mayEndEarly")),
         history=tuple(records.parse(r) for r in data.get("history") or ()),
         initial=records.parse(data["initial"]) if data.get("initial") else None,
+        output_error=str((data.get("output") or {}).get("message") or ""),
         silos=tuple(silo_rows.read_all(data)),
     )
+
+
+def read_stored(path: Path) -> Status | None:
+    """Returns the status that a server has stored at its exit, or None if there is none."""
+    try:
+        return parse(json.loads(path.read_bytes()))
+    except (OSError, ValueError):
+        return None
 
 
 def read_endpoints(path: Path) -> Endpoints | None:

@@ -1,7 +1,7 @@
 """Keeps the server and the clients of a run alive until the job has ended.
 
 `restarts` decides whether a process that has ended is started again. The outcome of the job comes from the server's
-exit code and last status. The supervisor itself ends a job in which too many clients have failed to reach the quorum,
+exit code and stored status. The supervisor itself ends a job in which too many clients have failed to reach the quorum,
 and one whose server hangs beyond the job's deadline.
 """
 
@@ -33,7 +33,8 @@ from umbel.runner.identities import Identities
 from umbel.runner.processes import CommandLines
 from umbel.runner.progress import Presenter
 from umbel.runner.restarts import GaveUp, RestartLater, Restarts, WorkDone, shortfall
-from umbel.runner.status import Status, StatusReader, read_endpoints
+from umbel.runner.status import Status, StatusReader, read_endpoints, read_stored
+from umbel.server import final_status
 
 POLL_SECONDS = 0.2
 START_POLL_SECONDS = 0.02  # until the server listens, because the clients are started only then
@@ -148,6 +149,7 @@ class Supervisor:
             await asyncio.gather(*watchers, return_exceptions=True)
             for number in signals:
                 loop.remove_signal_handler(number)
+        self._take_stored_status()
         outcome, reason = self._end.result()
         return RunResult(outcome, reason, self._status, self._failures)
 
@@ -173,11 +175,23 @@ class Supervisor:
             self._signal(signal.SIGKILL)
         self._settle(job_states.STOPPED)
 
+    def _prepare_server(self) -> list[str]:
+        """Removes the previous server's stored status, and returns the command line of the next server."""
+        final_status.locate(self._run.endpoints).unlink(missing_ok=True)
+        return self._commands.server(self._port)
+
+    def _take_stored_status(self) -> None:
+        """Replaces the last poll, which may be old, with the status that the server has stored at its exit."""
+        stored = read_stored(final_status.locate(self._run.endpoints))
+        if stored is not None and stored != self._status:
+            self._status = stored
+            if stored.phase in job_states.ENDED:
+                self._presenter.show(stored)
+
     async def _keep_server(self) -> None:
         restarts = Restarts(SERVER_DONE)
-        code, ended = await self._keep(
-            "server", restarts, lambda: self._commands.server(self._port), self._run.server_log
-        )
+        code, ended = await self._keep("server", restarts, self._prepare_server, self._run.server_log)
+        self._take_stored_status()
         self._server_finished = isinstance(ended, WorkDone)
         status = self._status
         last_log_line = processes.last_line(self._run.server_log).removeprefix("umbel: ")
@@ -215,6 +229,7 @@ class Supervisor:
         if self._preflight or (failure and failure.code):
             await self._after_preflight()
         # If the job has ended, the server has decided the outcome.
+        self._take_stored_status()
         over = self._status is not None and self._status.phase in job_states.ENDED
         failed = {silo: why for silo, why in self._failed.items() if silo in self._counting}
         if not over:
@@ -280,6 +295,8 @@ class Supervisor:
                         self._end_without_enough_examples(status)
                         self._let_preflight_fail(status)
                         self._presenter.show(status)
+                    else:
+                        self._take_stored_status()
                     self._end_if_overdue()
                 await asyncio.sleep(POLL_SECONDS if admin else START_POLL_SECONDS)
         finally:

@@ -27,6 +27,7 @@ from umbel.manifest.migration import FIRST_DEFAULTS, migrate
 from umbel.server import hardening
 from umbel.server.initial_model import InitialModelError
 from umbel.server.job_server import JobServer
+from umbel.server.model_output import refuse_unwritable
 from umbel.server.options import Options
 from umbel.server.programs.preparation import PreparationServer, keep_result, kept_result, result_of_model
 from umbel.server.programs.process import ProgramUnloadable
@@ -108,6 +109,7 @@ async def _run(options: Options) -> int:
 
 async def _serve(options: Options, job: manifest.FederatedJob, lock: StateLock) -> str | None:
     """Returns the job's outcome, or None if a signal has stopped the server."""
+    await refuse_unwritable(job, options.state)
     if job.spec.app.program:
         return await ProgramServer(options, job, lock.epoch).serve()
     if job.spec.prepare is not None:

@@ -30,11 +30,13 @@ from umbel.rounds.members.membership import Membership
 from umbel.rounds.members.pool_membership import PoolMembership
 from umbel.sdk.data_names import file_metadata
 from umbel.secure_aggregation.server_side import aggregation_of
+from umbel.server import final_status
 from umbel.server.engine_driver import EngineDriver
 from umbel.server.handlers.federation_service import FederationService
 from umbel.server.members import handover
 from umbel.server.members.join_limit import JoinLimit
 from umbel.server.members.sessions import Sessions
+from umbel.server.model_output import ModelOutput, model_target
 from umbel.server.model_records import ModelRecords
 from umbel.server.operator_control import OperatorControl
 from umbel.server.options import Options
@@ -105,6 +107,7 @@ class JobServer:
         history = options.state / "history.jsonl"
         self._trackers = Trackers(job, options.uid, history, lambda text: log("tracking_failed", reason=text))
         self._publication.tracking = self._trackers.active
+        self._output = ModelOutput(job, self._publication, log)
         if start.info is not None:
             self._publication.checkpointed(start.info)
         self._sessions = Sessions(silos, self._fleet)
@@ -263,6 +266,7 @@ class JobServer:
                 task.cancel()
             await asyncio.gather(*helpers, rounds, stop, return_exceptions=True)
             await self._save_fleet()
+            final_status.store(self._options, self._control.status)
             self._sessions.end_all()
             await ports.close()
             self._worker.close()
@@ -271,7 +275,8 @@ class JobServer:
             await asyncio.to_thread(self._trackers.finish, job_states.STOPPED)
 
     async def _rounds(self) -> None:
-        await self._driver.run()
+        async with self._output.watched():
+            await self._driver.run()
         if not self._driver.finished.is_set():
             return
         await self._save_fleet()
@@ -328,15 +333,14 @@ class JobServer:
         if self._fleet and self._fleet.exported_to == uri:
             self._publication.output_written()
             return
-        try:
-            await asyncio.to_thread(model_uri.export, self._publication.model_path, uri)
-            await asyncio.to_thread(self._records.export, uri, self._model.version)
-            if self._fleet:
-                self._fleet.exported_to = uri
-                await self._save_fleet()
-            self._publication.output_written()
-        except model_uri.ModelUriError as error:
-            self._publication.output_failed(str(error))
+        await self._output.upload(self._write_output)
+
+    async def _write_output(self, uri: str) -> None:
+        await asyncio.to_thread(model_uri.export, self._publication.model_path, model_target(uri))
+        await asyncio.to_thread(self._records.export, model_target(uri), self._model.version)
+        if self._fleet:
+            self._fleet.exported_to = uri
+            await self._save_fleet()
 
     async def _flush(self) -> None:
         """Once a minute, saves a pool's counts, and publishes the traffic if no round is open."""

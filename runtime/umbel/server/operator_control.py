@@ -8,7 +8,6 @@ import time
 from collections.abc import Mapping
 from typing import Any, Protocol
 
-from umbel.common.contracts import job_states
 from umbel.common.contracts.pinned_keys import PinnedKeys
 from umbel.job import Fault, JobError
 from umbel.manifest.changes import EDIT_BOUNDS, PRESENCE
@@ -155,10 +154,7 @@ class OperatorControl:
         self._driver.feed(ev.SettingsEdited(values))
 
     def set_output(self, uri: str) -> None:
-        """Change where the final model is copied to. After the last round this has no effect."""
-        if uri != self._publication.output_uri and self._driver.view().phase not in job_states.ENDED:
-            self._log("edited", what="output")
-            self._publication.output_uri = uri
+        self._publication.edit_output(uri, self._driver.view())
 
     def suspend(self) -> None:
         self._edit("suspend", ev.Suspended())

@@ -106,6 +106,23 @@ async def test_complete_when_the_server_says_so(run: RunDirectory, monkeypatch: 
         assert command[command.index("--data") + 1] == str(run.path.parent)
 
 
+@pytest.mark.parametrize(("phase", "code", "reason"), [("Complete", 0, "Done"), ("Failed", 1, "Done: as stored")])
+async def test_the_result_has_the_stored_status_although_no_poll_has_seen_it(
+    run: RunDirectory, monkeypatch: pytest.MonkeyPatch, phase: str, code: int, reason: str
+) -> None:
+    stored = {"phase": phase, "reason": "Done", "message": "as stored", "round": 10, "model": {"best": {"round": 9}}}
+    path = str(run.endpoints.with_name("final-status.json"))
+    server = f"pathlib.Path({path!r}).write_text(json.dumps({stored!r})); sys.exit({code})"
+    result = await Stage(run, monkeypatch, server=server, client="pass").play()
+    assert result.status is not None
+    assert (result.outcome, result.reason, result.status.round, result.status.best) == (phase, reason, 10, {"round": 9})
+
+
+async def test_an_earlier_servers_stored_status_is_ignored(run: RunDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
+    run.endpoints.with_name("final-status.json").write_text('{"phase": "Failed", "round": 3}')
+    assert (await Stage(run, monkeypatch, server="pass", client="pass").play()).status is None
+
+
 async def test_failed_brings_the_servers_last_word(run: RunDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
     stage = Stage(run, monkeypatch, server="print('umbel: Diverged: not finite'); sys.exit(1)", client="pass")
     assert await stage.play() == RunResult("Failed", "Diverged: not finite", None)

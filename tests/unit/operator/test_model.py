@@ -430,7 +430,7 @@ def test_a_model_is_removed_once_its_job_has_ended(
 ) -> None:
     job(api, state)
     monkeypatch.setattr(model, "with_hub", lambda _, __, work: asyncio.run(work(api)))
-    done = CliRunner().invoke(model.rm, ["digits", "-n", "default"])
+    done = CliRunner().invoke(model.rm, ["digits", "-n", "default", "--yes"])
     assert (api.names("PersistentVolumeClaim") == []) == removed
     assert removed or str(done.exception) == "digits: the job has not finished; delete it first, or wait"
 
@@ -445,7 +445,7 @@ def test_a_model_is_not_removed_before_a_continuing_job_has_a_round(api: Api, mo
     for number, volumes_left in ((0, ["digits-model"]), (8, [])):
         status = {"continues": {"name": "digits", "uid": UID}, "round": {"number": number}}
         api.put("FederatedJob", "more", "default", status=status)
-        done = CliRunner().invoke(model.rm, ["digits", "-n", "default"])
+        done = CliRunner().invoke(model.rm, ["digits", "-n", "default", "--yes"])
         assert api.names("PersistentVolumeClaim") == volumes_left
         assert number or "job more continues it" in str(done.exception)
     assert api.names("Pod") == ["theirs"]

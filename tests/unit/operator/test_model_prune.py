@@ -268,7 +268,7 @@ def test_remove_asks_which_volume(hub: Hub, monkeypatch: pytest.MonkeyPatch, ans
         ("grace", True, [], "\n", False),
         ("grace", True, [], "y\n", True),
         ("grace", True, ["--yes"], "", True),
-        ("grace", False, [], "", True),
+        ("grace", False, ["--yes"], "", True),
         ("ada", True, [], "", True),
     ],
 )
@@ -292,6 +292,31 @@ def test_remove_names_another_submitter_and_asks_in_a_terminal(
     assert hub.days() == ([1, 9] if is_removed else [1, 9, 10])
     if not is_terminal:
         assert done.stdout == "study-model-10: removed\n"
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+@pytest.mark.parametrize(
+    ("job", "needs_yes"),
+    [
+        ({"by": "grace"}, True),
+        ({"fetched": False}, True),
+        ({"state": "Failed", "fetched": False}, True),
+        ({"state": "Failed", "fetched": False, "rounds": 0}, False),
+        ({}, False),
+    ],
+)
+def test_without_a_terminal_remove_needs_yes_to_lose_work(
+    hub: Hub, job: dict[str, Any], needs_yes: bool, is_deleted: bool
+) -> None:
+    hub.add_job(10, **job)
+    if is_deleted:
+        hub.delete_job()
+    command = ("model", "remove", "study", "-n", "default", "--uid=10")
+    if needs_yes:
+        assert "add --yes" in umbel(*command, fails=True)
+        assert hub.days() == [1, 9, 10]
+    umbel(*command, *["--yes"] * needs_yes)
+    assert hub.days() == [1, 9]
 
 
 @pytest.mark.parametrize("by", ["ada", "grace"])

@@ -22,7 +22,7 @@ from unit.operator.api_fake import Api
 from umbel import Job
 from umbel.errors import CliError
 from umbel_operator import names, volume_reader
-from umbel_operator.cli.results import volumes
+from umbel_operator.cli.results import model, volumes
 from umbel_operator.cli.submit import creating, jobs, replacing
 from umbel_operator.conditions import Condition, merge, timestamp
 from umbel_operator.kube import ApiError, Kube, Object
@@ -108,7 +108,9 @@ def test_another_users_job_goes_only_with_replace(hub: Hub, owner: str, caller: 
     assert message in refusal
     assert "--replace" not in refusal or not owner
     assert hub.study["uid"] == "1"
-    assert ("deleting the earlier job study of ada" in submit("--replace")) == bool(owner)
+    assert "add --yes" in submit("--replace")
+    assert hub.study["uid"] == "1"
+    assert ("deleting the earlier job study of ada" in submit("--replace", "--yes")) == bool(owner)
     assert (hub.study["uid"], hub.names(VOLUME)) == ("2", ["1", "2"])
 
 
@@ -184,10 +186,54 @@ def test_replace_says_that_a_model_without_retain_is_lost(
     hub.user = "grace"
     if in_terminal:
         type_in_terminal(monkeypatch, "n\n")
-    said = submit("--replace")
+    said = submit("--replace", *([] if in_terminal else ["--yes"]))
     assert "is Failed; its model on the hub will be lost, because spec.model.retain is false" in said
     assert ("its submitter has not fetched it" in said) != is_fetched
     assert hub.study["uid"] == ("1" if in_terminal else "2")
+
+
+def with_upload(status: Object, *, written: bool) -> Object:
+    upload = Condition("OutputWritten", str(written), "Written" if written else "OutputFailed", "the store is down")
+    return status | {"conditions": [*status["conditions"], *merge((), [upload], 1, 1e9)]}
+
+
+@pytest.mark.parametrize(
+    ("retain", "is_fetched", "status", "needs_yes"),
+    [
+        (False, False, status_of("Complete", rounds=3), True),
+        (False, False, status_of("Training", rounds=3), True),
+        (False, True, status_of("Complete", rounds=3), False),
+        (False, False, status_of("WaitingForApproval"), False),
+        (False, False, with_upload(status_of("Complete", rounds=3), written=True), False),
+        (False, False, with_upload(status_of("Complete", rounds=3), written=False), False),  # its volume stays
+        (True, False, status_of("Complete", rounds=3), False),
+    ],
+)
+def test_without_a_terminal_replacing_an_own_job_needs_yes_only_to_lose_a_model(
+    hub: Hub, retain: bool, is_fetched: bool, status: Object, needs_yes: bool
+) -> None:
+    submit()
+    hub.one(JOB, "study")["spec"]["model"] = {"retain": retain}
+    hub.one(JOB, "study")["status"] = status
+    if not is_fetched:
+        del hub.study["annotations"][names.FETCHED]
+    if needs_yes:
+        assert "add --yes" in submit("--replace")
+        assert hub.study["uid"] == "1"
+    submit("--replace", *["--yes"] * needs_yes)
+    assert hub.study["uid"] == "2"
+
+
+@pytest.mark.parametrize("written", [True, False])
+def test_a_failed_upload_fails_the_commands_that_wait(hub: Hub, monkeypatch: pytest.MonkeyPatch, written: bool) -> None:
+    monkeypatch.setattr(model, "RELEASE_SECONDS", 0)  # no server marks this hub's volumes as final
+    hub.next_status = with_upload(status_of("Complete"), written=written)
+    said = umbel("submit", ".", "--context=hub", "--out=run", fails=not written)
+    assert ("The upload failed: the store is down" in said) != written
+    umbel("status", "study", "--context=hub", "--wait", fails=not written)
+    run = jobs.HubJobs(None, "hub").attach("study", None).wait(quiet=True)
+    assert (run.outcome, run.output_error) == ("Complete", "" if written else "the store is down")
+    assert run.warnings.count("the store is down") == (not written)
 
 
 @pytest.mark.parametrize("may_list_silos", [True, False])

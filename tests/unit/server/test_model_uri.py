@@ -209,6 +209,7 @@ def s3(endpoint: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
         "AWS_ACCESS_KEY_ID": "CANARYKEY",
         "AWS_SECRET_ACCESS_KEY": "CANARYSECRET",
         "AWS_DEFAULT_REGION": "us-east-1",
+        "AWS_EC2_METADATA_DISABLED": "true",
     }
     for name, value in environment.items():
         monkeypatch.setenv(name, value)
@@ -246,6 +247,32 @@ def test_a_bucket_that_is_not_there_is_not_made(s3: Any, model: Path) -> None:
 
 
 @pytest.mark.frameworks
+def test_the_check_leaves_the_store_as_it_was(s3: Any) -> None:
+    s3.put_object(Bucket="models", Key="model.safetensors", Body=b"earlier")
+    model_uri.check_writable("s3://models/model.safetensors")
+    assert s3.get_object(Bucket="models", Key="model.safetensors")["Body"].read() == b"earlier"
+    assert not s3.list_multipart_uploads(Bucket="models").get("Uploads")
+
+
+@pytest.mark.frameworks
+@pytest.mark.parametrize("uri", ["s3://other/model.safetensors", "s3://models"])
+def test_the_check_finds_a_wrong_destination(s3: Any, uri: str) -> None:
+    with pytest.raises(ModelUriError) as raised:
+        model_uri.check_writable(uri)
+    assert not raised.value.is_transient
+
+
+@pytest.mark.frameworks
+def test_a_large_model_goes_to_s3_in_small_parts(s3: Any, tmp_path: Path) -> None:
+    content = bytes(range(256)) * (17 * 2**12)  # 17 MiB
+    (tmp_path / "large").write_bytes(content)
+    model_uri.export(tmp_path / "large", "s3://models/large")
+    stored = s3.get_object(Bucket="models", Key="large")
+    assert stored["ETag"].endswith('-3"')  # S3 appends the number of parts
+    assert stored["Body"].read() == content
+
+
+@pytest.mark.frameworks
 def test_a_key_that_is_not_there_names_the_field(s3: Any) -> None:
     with pytest.raises(ModelUriError) as raised:
         initial_model.from_file("s3://models/none")
@@ -259,4 +286,5 @@ def test_a_store_that_is_away_names_the_field(model: Path, s3: Any, monkeypatch:
     with pytest.raises(ModelUriError) as raised:
         model_uri.export(model, "s3://models/model.safetensors")
     assert "cannot write s3://models/model.safetensors" in said(raised)
+    assert raised.value.is_transient
     assert "CANARY" not in said(raised)

@@ -2111,7 +2111,8 @@ spec:
                     type: object
                     properties:
                       uri:
-                        description: Any fsspec URI. If it is empty, the final model is on the model volume
+                        description: Any fsspec URI of a file, or of a folder for model.safetensors if
+                          it ends with a slash. If it is empty, the final model is on the model volume
                           only.
                         type: string
                         maxLength: 1024
@@ -2131,7 +2132,8 @@ spec:
                     maxLength: 253
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                   retain:
-                    description: Keep the model volume when the job is deleted.
+                    description: Keep the model volume when the job is deleted. After a failed upload
+                      it is always kept.
                     type: boolean
                     default: true
                 default: {}

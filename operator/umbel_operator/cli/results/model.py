@@ -36,7 +36,7 @@ from umbel_operator.cli.results.pruning import (
     has_ended,
     is_continuing,
     plan_pruning,
-    with_submitter,
+    with_job_marks,
 )
 from umbel_operator.cli.table import show
 from umbel_operator.conditions import find, is_true, seconds
@@ -229,7 +229,7 @@ def get(
         found = await readable(kube, namespace or kube.access.namespace, job, uid, pod_labels)
         live = await job_of(kube, found)  # before the copy, which is final only if the job had ended by then
         if uid is None:
-            await _warn_of_own_earlier_job(kube, with_submitter(found, live))
+            await _warn_of_own_earlier_job(kube, with_job_marks(found, live))
         message = await copy(kube, found)
         if not (best or found.has_other_best_model):  # the mark says that the volume has no uncopied model
             await _record_fetch(kube, found, live)
@@ -356,7 +356,7 @@ def _conditions(job: Object | None) -> list[Object]:
 @model.command("remove")
 @JOB
 @UID
-@click.option("--yes", is_flag=True, help="Do not ask before removing the volume of another user's job.")
+@YES
 @NAMESPACE
 @KUBECONFIG
 @CONTEXT
@@ -365,8 +365,8 @@ def rm(
 ) -> None:
     """Permanently delete a job's model volume.
 
-    If several jobs had that name, it asks which one you mean. It also asks if another user submitted the job. Without a
-    terminal it asks nothing: it takes the job that exists now, and only warns of another submitter.
+    If several jobs had that name, it asks which one you mean. Without a terminal, it takes the job that exists now.
+    It also asks before removing another user's volume or an unfetched model; without a terminal, that needs --yes.
     """
     if uid is None and has_terminal():
         matches = with_hub(
@@ -383,24 +383,40 @@ def rm(
             if _still_needs(other, volume):
                 words = f"job {other['metadata']['name']} continues it and has no round yet; wait, or delete that job"
                 raise CliError(f"{job}: {words}")
-        return with_submitter(volume, live)
+        return with_job_marks(volume, live)
 
     async def choose(kube: Kube) -> tuple[volumes.ModelVolume, str]:
         volume = await find_removable(kube, uid)
         return volume, await _other_submitter(kube, volume)
 
     chosen, submitter = with_hub(kubeconfig, context, choose)
-    if submitter:
-        click.echo(f"warning: {chosen.name} belongs to a job that {submitter} submitted", err=True)
-        if has_terminal() and not yes and not click.confirm("Remove it permanently?", err=True):
-            click.echo("nothing was removed")
-            return
+    if not _confirm_loss(chosen, submitter, yes=yes):
+        click.echo("nothing was removed")
+        return
 
     async def remove(kube: Kube) -> str:
         # The answer may have taken long, so the volume has to qualify again.
         return await _remove(kube, await find_removable(kube, chosen.uid))
 
     click.echo(f"{chosen.name}: {with_hub(kubeconfig, context, remove)}")
+
+
+def _confirm_loss(volume: volumes.ModelVolume, other_submitter: str, *, yes: bool) -> bool:
+    """Returns whether to remove the volume, and asks if that loses somebody's work.
+
+    Raises:
+        CliError: There is no terminal in which to ask.
+    """
+    losses = [f"belongs to a job that {other_submitter} submitted"] if other_submitter else []
+    if volume.may_have_model and not volume.fetched:
+        losses.append("has a model that is not marked as fetched")
+    if not losses:
+        return True
+    loss = f"{volume.name} {', and '.join(losses)}"
+    if not yes and not has_terminal():
+        raise CliError(f"{loss}; add --yes to remove it")
+    click.echo(f"warning: {loss}", err=True)
+    return yes or click.confirm("Remove it permanently?", err=True)
 
 
 async def _other_submitter(kube: Kube, volume: volumes.ModelVolume) -> str:

@@ -12,6 +12,7 @@ from umbel_operator.cli.results.volumes import ModelVolume
 from umbel_operator.conditions import is_true, seconds
 from umbel_operator.hub import reasons
 from umbel_operator.hub.planning import earlier_job
+from umbel_operator.hub.planning.deleted_job import is_untrained
 from umbel_operator.kube import Object
 
 
@@ -45,7 +46,7 @@ def plan_pruning(
     """
     existing = {names.job_uid(job): job for job in jobs}
     usable = [
-        with_submitter(volume, existing.get(volume.uid)) for volume in volumes if volume.uid and not volume.removing
+        with_job_marks(volume, existing.get(volume.uid)) for volume in volumes if volume.uid and not volume.removing
     ]
     newest = _newest_models([volume for volume in usable if volume.has_final_model or volume.uid not in existing])
 
@@ -60,11 +61,13 @@ def plan_pruning(
     return [PlannedVolume(volume, keep_reason(volume)) for volume in usable if volume.uid not in existing]
 
 
-def with_submitter(volume: ModelVolume, job: Object | None) -> ModelVolume:
-    """Adds the submitter from the volume's job, if that exists. The volume itself names it only after the deletion."""
+def with_job_marks(volume: ModelVolume, job: Object | None) -> ModelVolume:
+    """Adds what the volume's job says about it, if that exists. The volume gets these marks only at the deletion."""
     if job is None:
         return volume
-    return replace(volume, submitter=(job["metadata"].get("annotations") or {}).get(names.SUBMITTER, ""))
+    marks = job["metadata"].get("annotations") or {}
+    fetched = volume.fetched or marks.get(names.FETCHED) == volume.uid
+    return replace(volume, submitter=marks.get(names.SUBMITTER, ""), fetched=fetched, untrained=is_untrained(job))
 
 
 def _protections(volume: ModelVolume, scope: PruneScope, caller: str, *, is_newest: bool) -> list[str]:

@@ -19,12 +19,13 @@ from umbel_operator.cli.results import job_screen, lost_volume
 from umbel_operator.cli.results.model import JOB, NAMESPACE
 from umbel_operator.cli.status_age import describe_status_age
 from umbel_operator.hub import reasons
+from umbel_operator.hub.planning.deleted_job import find_output_error
 from umbel_operator.kube import FEDERATED_JOB, Kube, Object
 
 
 @click.command("status")
 @JOB
-@click.option("--wait", is_flag=True, help="Follow the job to its end. Exit with 0 if it is Complete, and 1 if Failed.")
+@click.option("--wait", is_flag=True, help="Follow the job to its end. Exit with 1 if it or its upload has failed.")
 @click.option("--all", "all_silos", is_flag=True, help=f"List all silos, not only {job_screen.SILOS_SHOWN}.")
 @NAMESPACE
 @KUBECONFIG
@@ -53,7 +54,8 @@ def status(
 
     latest, age, advice = with_hub(kubeconfig, context, read_job)
     click.echo("\n".join(job_screen.lines(latest, all_silos=all_silos, age=age, next_step=advice)))
-    return exit_codes.FAILED if wait and job_state(latest) == reasons.FAILED else exit_codes.DONE
+    has_failed = job_state(latest) == reasons.FAILED or find_output_error(latest)
+    return exit_codes.FAILED if wait and has_failed else exit_codes.DONE
 
 
 async def _follow(retrier: OutageRetrier, job: Object) -> Object:

@@ -132,6 +132,7 @@ class ModelVolume:
     submitter: str = ""
     fetched: bool = False
     untrained: bool = False
+    output_error: str = ""
 
     @property
     def may_have_model(self) -> bool:
@@ -183,6 +184,7 @@ def _volume(item: dict[str, Any]) -> ModelVolume:
         submitter=notes.get(names.SUBMITTER, ""),
         fetched=notes.get(names.FETCHED) == labels.get(names.JOB_UID, ""),
         untrained=notes.get(names.UNTRAINED) == "true",
+        output_error=notes.get(names.OUTPUT_ERROR, ""),
     )
 
 

@@ -34,6 +34,7 @@ from umbel_operator.cli.results import job_report, job_results, job_screen, volu
 from umbel_operator.cli.results.model import RELEASE_SECONDS, readable
 from umbel_operator.conditions import MESSAGE_CHARACTERS, find
 from umbel_operator.hub import reasons
+from umbel_operator.hub.planning.deleted_job import find_output_error
 from umbel_operator.kube import CONFIG_MAP, Kube, Object
 
 NEVER_STARTED = (reasons.INVALID_SPEC, reasons.NAME_TAKEN, reasons.DEADLINE_EXCEEDED)  # unless a round says otherwise
@@ -89,6 +90,7 @@ async def download_retained(kube: Kube, volume: volumes.ModelVolume, run: RunDir
     run.facts.outcome = reasons.FAILED if volume.failure else reasons.COMPLETE
     run.facts.reason = volume.failure.get("reason", "")
     run.facts.warnings = [WARNINGS_ARE_GONE]
+    run.facts.output_error = bounded(volume.output_error, MESSAGE_CHARACTERS)
     async with volumes.with_one_pod(volume) as shared:
         written = await _download_volume(kube, shared, None, run)
     run.save()
@@ -122,7 +124,8 @@ def _note_ending(run: RunDirectory, job: Object) -> None:
     _store_rows(run, rows)
     # The warnings say what has happened, and not what might have. Those about silos follow from the rows.
     risks = find(status["conditions"], SETTINGS_AT_RISK).get("message", "").splitlines()
-    left_out = {*risks, *silo_rows.warnings(rows)}
+    facts.output_error = bounded(find_output_error(job), MESSAGE_CHARACTERS)
+    left_out = {*risks, *silo_rows.warnings(rows), facts.output_error}
     facts.warnings = [warning for warning in job_screen.warnings(job) if warning not in left_out]
     facts.note_ending(facts.outcome, ending.get("message", ""))
 

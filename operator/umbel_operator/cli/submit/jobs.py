@@ -44,7 +44,7 @@ class HubJobs:
 
     def __init__(self, kubeconfig: Path | None, context: str | None) -> None:
         self._hub = BlockingHub(kubeconfig, context)
-        self._confirmed_uid = ""  # of another user's job that may be deleted
+        self._confirmed_uid = ""  # of the job whose deletion the user has confirmed
 
     def create(self, manifest: Object, namespace: str | None) -> SubmittedJob:
         async def create(kube: Kube) -> Object:
@@ -71,8 +71,12 @@ class HubJobs:
 
         return JobOnHub(self._hub, self._hub.call(find))
 
-    def check_name(self, name: str, namespace: str | None, *, replace: bool, datasets: Mapping[str, str]) -> None:
-        self._confirmed_uid = replacing.check_name(self._hub, name, namespace, replace=replace, datasets=datasets)
+    def check_name(
+        self, name: str, namespace: str | None, *, replace: bool, yes: bool, datasets: Mapping[str, str]
+    ) -> None:
+        self._confirmed_uid = replacing.check_name(
+            self._hub, name, namespace, replace=replace, yes=yes, datasets=datasets
+        )
 
     def start(self, manifest: Object, namespace: str | None, run: RunDirectory, *, replace: bool) -> None:
         async def start(kube: Kube) -> None:
@@ -145,6 +149,8 @@ class JobOnHub(SubmittedJob):
                 fault = f"is Complete, but its results were not fetched: {error}"
                 raise CliError(f"{self.name}: {fault}\nTo fetch them without training again: {wait_again}") from None
             await record_fetch(kube, job, progress.notify)
+            if directory.facts.output_error:
+                progress.notify(f"warning: {directory.facts.output_error}")
             return HubRun(directory.facts.outcome, directory.facts.reason, directory.path)
 
         try:

@@ -23,9 +23,10 @@ from umbel_operator.cli.results.model import RELEASE_SECONDS
 from umbel_operator.cli.submit import creating
 from umbel_operator.cli.submit.blocking import BlockingHub
 from umbel_operator.cli.submit.hub_run import find_volume
-from umbel_operator.conditions import find, seconds
+from umbel_operator.conditions import find, is_true, seconds
 from umbel_operator.hub import reasons
 from umbel_operator.hub.planning import earlier_job
+from umbel_operator.hub.planning.deleted_job import keeps_volume
 from umbel_operator.kube import FEDERATED_JOB, PVC, SILO, ApiError, Kube, Object
 
 ENDED = (reasons.COMPLETE, reasons.FAILED)
@@ -36,18 +37,19 @@ READ_SECONDS = 20.0  # a volume that cannot be read within this time is kept
 
 
 def check_name(
-    hub: BlockingHub, name: str, namespace: str | None, *, replace: bool, datasets: Mapping[str, str]
+    hub: BlockingHub, name: str, namespace: str | None, *, replace: bool, yes: bool, datasets: Mapping[str, str]
 ) -> str:
-    """Checks that the job of this name may be deleted. In a terminal, asks before replacing another user's job.
+    """Checks that the job of this name may be deleted. Asks first if it is another user's, or a model would be lost.
 
     Args:
+        yes: Whether that is confirmed already.
         datasets: The new job's dataset by silo. A mistake in them is reported while the earlier job still exists.
 
     Returns:
         The uid of the job whose deletion the user has confirmed, or "".
 
     Raises:
-        CliError: As in `find_replaceable`, or the user has declined.
+        CliError: As in `find_replaceable`, or the user has declined or cannot be asked.
     """
 
     async def find_job_to_confirm(kube: Kube) -> tuple[Object, str] | None:
@@ -55,7 +57,7 @@ def check_name(
         if job is None:
             return None
         await _warn_of_unknown_names(kube, datasets)
-        if replace and _needs_confirmation(job, await find_caller(kube)):
+        if replace and await _needs_confirmation(kube, job, await find_caller(kube)):
             return job, await _describe_loss(kube, job)
         return None
 
@@ -64,8 +66,10 @@ def check_name(
         return ""
     job, loss = found
     # The question is asked outside the hub's thread, where Ctrl-C could not end it.
-    question = f"The job {name} was submitted by {_describe_owner(job)}, and is {job_state(job)}; {loss}. Delete it?"
-    if not click.confirm(question, err=True):
+    facts = f"job {name} was submitted by {_describe_owner(job)}, and is {job_state(job)}; {loss}"
+    if not yes and not has_terminal():
+        raise CliError(f"metadata.name: the {facts}; add --yes to delete it, or give your job another name")
+    if not yes and not click.confirm(f"The {facts}. Delete it?", err=True):
         raise CliError(f"metadata.name: the job {name} was not deleted; give your job another name")
     return str(job["metadata"]["uid"])
 
@@ -91,7 +95,10 @@ async def replace_job(
     if earlier is None:
         return await kube.create(job)
 
-    if earlier["metadata"]["uid"] != confirmed_uid and _needs_confirmation(earlier, caller):
+    if earlier["metadata"]["uid"] != confirmed_uid and await _needs_confirmation(kube, earlier, caller):
+        if _is_own(earlier, caller):
+            fault = f"the job {name} has trained a model in the meantime, which would be lost"
+            raise CliError(f"metadata.name: {fault}; fetch it, or run the command again")
         fault = f"{_describe_owner(earlier)} has submitted a job {name} in the meantime"
         raise CliError(f"metadata.name: {fault}; give your job another name")
     owner = submitter_of(earlier)
@@ -153,7 +160,7 @@ async def _describe_loss(kube: Kube, job: Object) -> str:
     """Says what deleting the job does to its model."""
     if await has_lost_volume(kube, job):
         return "its volume was already removed"
-    if (job["spec"].get("model") or {}).get("retain", True):
+    if keeps_volume(job):
         return "any model that it has trained stays on the hub"
     unfetched = "" if _is_fetched(job) else ", and its submitter has not fetched it"
     return f"its model on the hub will be lost, because spec.model.retain is false{unfetched}"
@@ -175,8 +182,18 @@ def _is_own(job: Object, caller: str) -> bool:
     return not caller and find_run(job["metadata"]["name"], names.job_uid(job)) is not None
 
 
-def _needs_confirmation(job: Object, caller: str) -> bool:
-    return has_terminal() and "deletionTimestamp" not in job["metadata"] and not _is_own(job, caller)
+async def _needs_confirmation(kube: Kube, job: Object, caller: str) -> bool:
+    if "deletionTimestamp" in job["metadata"]:
+        return False
+    return not _is_own(job, caller) or await _loses_only_copy(kube, job)
+
+
+async def _loses_only_copy(kube: Kube, job: Object) -> bool:
+    """Whether deleting the job may delete a model that was neither fetched nor uploaded."""
+    is_uploaded = is_true((job.get("status") or {}).get("conditions"), reasons.OUTPUT_WRITTEN)
+    if keeps_volume(job) or _is_fetched(job) or is_uploaded or await has_lost_volume(kube, job):
+        return False
+    return await _may_have_started(kube, job)
 
 
 def _describe_owner(job: Object) -> str:

@@ -20,7 +20,7 @@ from umbel_operator.digest import AppliedDigest, digest, stored
 from umbel_operator.hub.admin import Admin
 from umbel_operator.hub.control.created_fields import count_as_applied
 from umbel_operator.hub.observed import Key, Object, ServerInstructions, WriteFailure, key
-from umbel_operator.hub.planning.deleted_job import volume_annotations
+from umbel_operator.hub.planning.deleted_job import keeps_volume, volume_annotations
 from umbel_operator.hub.planning.ownership import belongs, occupant
 from umbel_operator.hub.planning.plan import Apply, Delete, InstructServer, JobPlan, Orphan, RecordEvent, SetStatus
 from umbel_operator.kube import FEDERATED_CLIENT, KINDS, PVC, SERVICE, ApiError, Kube
@@ -293,7 +293,7 @@ class PlanExecutor:
         if volume is None or not belongs(volume, names.job_uid(job)):
             return
         uid = volume["metadata"]["uid"]
-        if not (job["spec"].get("model") or {}).get("retain", True):
+        if not keeps_volume(job):
             await self._kube.delete(PVC, name, namespace, uid=uid)
             return
         changes = {"uid": uid, "annotations": volume_annotations(job, time.time())}

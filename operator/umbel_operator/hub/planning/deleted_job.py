@@ -1,4 +1,4 @@
-"""The annotations that a deleted job leaves on its model volume, for `umbel model prune`. Pure."""
+"""Decides whether a deleted job keeps its model volume, and which annotations it leaves there. Pure."""
 
 from __future__ import annotations
 
@@ -9,6 +9,22 @@ from umbel_operator.hub.observed import Object
 
 # The operator may fail a job for these reasons without hearing from its server, which may have trained meanwhile.
 UNCONFIRMED_FAILURES = (reasons.DEADLINE_EXCEEDED, reasons.SERVER_MISCONFIGURED)
+UNCONFIRMED_OUTPUT = "spec.model.output.uri: the server has not confirmed the upload"
+
+
+def keeps_volume(job: Object) -> bool:
+    """Whether the volume outlives the job. After a failed upload it has the only copy, so ``retain`` does not count."""
+    return bool((job["spec"].get("model") or {}).get("retain", True) or find_output_error(job))
+
+
+def find_output_error(job: Object) -> str:
+    """Returns why a Complete job's model is not known to be at its ``spec.model.output.uri``, or ""."""
+    conditions = (job.get("status") or {}).get("conditions")
+    written = find(conditions, reasons.OUTPUT_WRITTEN)
+    if written:
+        return "" if written["status"] == "True" else str(written.get("message") or UNCONFIRMED_OUTPUT)
+    uri = ((job["spec"].get("model") or {}).get("output") or {}).get("uri")
+    return UNCONFIRMED_OUTPUT if uri and is_true(conditions, reasons.COMPLETE) else ""
 
 
 def volume_annotations(job: Object, now: float) -> dict[str, str]:
@@ -17,11 +33,13 @@ def volume_annotations(job: Object, now: float) -> dict[str, str]:
     annotations = {name: of_job[name] for name in (names.SUBMITTER, names.FETCHED) if name in of_job}
     annotations[names.DELETED] = job["metadata"].get("deletionTimestamp") or timestamp(now)
     # Written in both cases, because a job may be restored from a backup, train, and be deleted again.
-    annotations[names.UNTRAINED] = "true" if _is_untrained(job) else "false"
+    annotations[names.UNTRAINED] = "true" if is_untrained(job) else "false"
+    if output_error := find_output_error(job):
+        annotations[names.OUTPUT_ERROR] = output_error
     return annotations
 
 
-def _is_untrained(job: Object) -> bool:
+def is_untrained(job: Object) -> bool:
     """Whether it is certain that no round was committed. A server may be ahead of the status."""
     if names.job_uid(job) != job["metadata"]["uid"]:
         return False  # the job was restored, and its volume may be newer than the backup

@@ -250,7 +250,7 @@ def announcements(before: Object, after: Object) -> list[RecordEvent]:
         is_unchanged = (was.get("status"), was.get("reason")) == (condition["status"], condition["reason"])
         if condition["type"] == reasons.ADMITTED and condition["reason"] in reasons.WAITS and not is_unchanged:
             events.append(RecordEvent("Normal", condition["reason"], condition["message"]))
-        elif is_stalling(condition):
+        elif is_stalling(condition) or (condition["type"], condition["status"]) == (reasons.OUTPUT_WRITTEN, "False"):
             if not is_unchanged or was["message"] != condition["message"]:
                 events.append(RecordEvent("Warning", condition["reason"], condition["message"]))
         elif condition["reason"] == reasons.SERVER_NOT_ANSWERING and "completionTime" in after:

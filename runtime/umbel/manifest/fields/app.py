@@ -137,7 +137,9 @@ class Output(Part):
     """The destination of the final model."""
 
     uri: Uri = Field(
-        default="", description="Any fsspec URI. If it is empty, the final model is on the model volume only."
+        default="",
+        description="Any fsspec URI of a file, or of a folder for model.safetensors if it ends with a slash. If it is "
+        "empty, the final model is on the model volume only.",
     )
 
 
@@ -165,7 +167,10 @@ class Model(Part):
         default=None,
         description="Secret in the job's namespace with the credentials for `initial`, `output` and spec.tracking.",
     )
-    retain: Flag = Field(default=True, description="Keep the model volume when the job is deleted.")
+    retain: Flag = Field(
+        default=True,
+        description="Keep the model volume when the job is deleted. After a failed upload it is always kept.",
+    )
 
 
 class Metadata(Part):

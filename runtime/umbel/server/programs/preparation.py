@@ -137,6 +137,10 @@ class PreparationServer(ProgramServer):
         self.listening = tuple(listener.address for listener in ports.listeners)
         return ports
 
+    def _store_status(self, control: OperatorControl) -> None:
+        if self._saved.outcome != job_states.COMPLETE:  # otherwise the job goes on in this process
+            super()._store_status(control)
+
     async def _finish(self, driver: QuestionDriver) -> None:
         if self._saved.outcome != job_states.COMPLETE:
             self._sessions.silos.store_final(self._state, self._saved.outcome, self._saved.reason)

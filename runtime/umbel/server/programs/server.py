@@ -18,8 +18,10 @@ from umbel.rounds import events as ev
 from umbel.rounds.view import View
 from umbel.sdk.questions import RESULT_FILE
 from umbel.secure_aggregation.server_side import aggregation_of
+from umbel.server import final_status
 from umbel.server.members import handover
 from umbel.server.members.sessions import Sessions
+from umbel.server.model_output import ModelOutput, result_target
 from umbel.server.operator_control import OperatorControl
 from umbel.server.options import Options
 from umbel.server.ports import Ports
@@ -98,6 +100,7 @@ class ProgramServer:
             saved={},
             silos=silos,
         )
+        self._output = ModelOutput(job, self._publication, self._log)
 
     async def serve(self) -> str:
         """Runs the job, and returns its outcome. Cancel it to stop the server."""
@@ -115,12 +118,17 @@ class ProgramServer:
             ports = await self._listen(driver, control)
             stack.push_async_callback(ports.close)
             stack.callback(self._sessions.end_all)
+            stack.callback(self._store_status, control)
             ports.announce(self._options, self._epoch, self._log)
             if not self._ended_before:
-                await self._run(driver)
+                async with self._output.watched():
+                    await self._run(driver)
             await self._finish(driver)
             await self._linger(engine, control)
         return self._saved.outcome
+
+    def _store_status(self, control: OperatorControl) -> None:
+        final_status.store(self._options, control.status)
 
     async def _listen(self, driver: QuestionDriver, control: OperatorControl) -> Ports:
         options = self._options
@@ -179,14 +187,11 @@ class ProgramServer:
         self._log("finished", outcome=saved.outcome, reason=saved.reason)
         driver.announce()
         if saved.outcome == job_states.COMPLETE:
-            uri = self._publication.output_uri
-            if uri:
-                try:
-                    for file in result_files(self._folder.results):
-                        await asyncio.to_thread(model_uri.export, file, f"{uri.rstrip('/')}/{file.name}")
-                    self._publication.output_written()
-                except model_uri.ModelUriError as error:
-                    self._publication.output_failed(str(error))
+            await self._output.upload(self._write_output)
+
+    async def _write_output(self, uri: str) -> None:
+        for file in result_files(self._folder.results):
+            await asyncio.to_thread(model_uri.export, file, result_target(uri, file.name))
 
     async def _linger(self, engine: QuestionEngine, control: OperatorControl) -> None:
         """Waits until the operator or observer has read the outcome and the silos have been told, and then for as long

@@ -6,10 +6,13 @@ fsspec gives access to object stores. Its drivers read their credentials from th
 from __future__ import annotations
 
 import contextlib
+import errno
+import math
+import os
 import re
 import shutil
 import zipfile
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 from urllib.parse import unquote
@@ -21,25 +24,92 @@ from umbel.server.storage import shards
 OUTPUT = "spec.model.output.uri"
 INITIAL = "spec.model.initial.uri"
 BLOCK_BYTES = 8 * 1024 * 1024
+S3_MAX_PARTS = 10_000
+S3_PARTS_IN_FLIGHT = 4
+CHECK_SECONDS = 15.0
+# No retry fixes these. The last two are botocore's, which only the extra `s3` installs.
+PERMANENT_ERRORS = (PermissionError, FileNotFoundError, FileExistsError, NotADirectoryError, IsADirectoryError)
+PERMANENT_ERROR_NAMES = ("NoCredentialsError", "PartialCredentialsError")
 
 
 class ModelUriError(UmbelError):
-    """A model cannot be copied. The text names the field, the fault and the remedy in one line."""
+    """A model cannot be copied. The text names the field, the fault and the remedy in one line.
+
+    Attributes:
+        is_transient: Whether a later attempt may succeed although nobody changes anything.
+    """
+
+    is_transient = False
 
 
 def export(model: Path, uri: str) -> None:
     """Copy the model file to a URI, where it appears as a whole or not at all. Raises ModelUriError."""
-    try:
+    with _writing(uri):
         local = _local(uri)
         if local is not None:
             _copy(model, local)
-        else:
-            system, path = _driver(uri, OUTPUT)
-            system.put_file(str(model), path)  # uploads in parts that become one object at the end
+            return
+        system, path = _driver(uri, OUTPUT)
+        options = {}
+        if _is_s3(system):  # by default, s3fs holds ten parts of 50 MiB, each of them twice
+            part_bytes = max(BLOCK_BYTES, math.ceil(model.stat().st_size / S3_MAX_PARTS))
+            options = {"chunksize": part_bytes, "max_concurrency": S3_PARTS_IN_FLIGHT}
+        system.put_file(str(model), path, **options)  # uploads in parts that become one object at the end
+
+
+def check_writable(uri: str) -> None:
+    """Checks as much of an `export` as is possible without writing a file. Raises ModelUriError."""
+    with _writing(uri):
+        local = _local(uri)
+        if local is not None:
+            _check_local(local)
+            return
+        system, path = _driver(uri, OUTPUT)
+        if _is_s3(system):
+            _check_s3(system, path)
+
+
+@contextlib.contextmanager
+def _writing(uri: str) -> Iterator[None]:
+    """Turns the block's errors into a ModelUriError."""
+    try:
+        yield
     except ModelUriError:
         raise
     except Exception as error:  # each driver has its own exceptions
-        raise ModelUriError(f"{OUTPUT}: cannot write {_plain(uri)}: {_why(error)}") from None
+        failure = ModelUriError(f"{OUTPUT}: cannot write {_plain(uri)}: {_why(error)}")
+        is_permanent = isinstance(error, PERMANENT_ERRORS) or type(error).__name__ in PERMANENT_ERROR_NAMES
+        failure.is_transient = not is_permanent
+        raise failure from None
+
+
+def _is_s3(system: Any) -> bool:
+    return not isinstance(system.protocol, str) and "s3" in system.protocol
+
+
+def _check_s3(system: Any, path: str) -> None:
+    """Begins an upload and aborts it. That needs the model's own permission, and leaves an existing object alone."""
+    bucket, key, _ = system.split_path(path)
+    if not key:
+        raise ModelUriError(f"{OUTPUT}: {bucket} is a bucket; end the URI with /, or specify a file in it")
+    target = {"Bucket": bucket, "Key": key, "timeout": CHECK_SECONDS}
+    upload = system.call_s3("create_multipart_upload", **target)
+    with contextlib.suppress(Exception):  # aborting is a separate permission
+        system.call_s3("abort_multipart_upload", UploadId=upload["UploadId"], **target)
+
+
+def _check_local(target: Path) -> None:
+    _refuse_folder(target)
+    folder = next(parent for parent in target.absolute().parents if parent.exists())
+    if not folder.is_dir():
+        raise NotADirectoryError(errno.ENOTDIR, f"{folder} is not a folder")
+    if not os.access(folder, os.W_OK | os.X_OK):
+        raise PermissionError(errno.EACCES, f"{folder} is not writable")
+
+
+def _refuse_folder(target: Path) -> None:
+    if target.is_dir():
+        raise ModelUriError(f"{OUTPUT}: {target} is a folder; specify a file in it")
 
 
 def fetch(uri: str, scratch: Path, folders: Iterable[Path] = ()) -> Path:
@@ -120,8 +190,7 @@ def _local(uri: str) -> Path | None:
 
 
 def _copy(model: Path, target: Path) -> None:
-    if target.is_dir():
-        raise ModelUriError(f"{OUTPUT}: {target} is a folder; specify a file in it")
+    _refuse_folder(target)
     target.parent.mkdir(parents=True, exist_ok=True)
     with model.open("rb") as source, files.replacing(target, durable=True, mark="copy") as copy:
         shutil.copyfileobj(source, copy, BLOCK_BYTES)

@@ -31,6 +31,7 @@ EVENTS: dict[str, Mapping[str, type]] = {
     "checkpoint_failed": {"reason": str},
     "release_withheld": {"round": int},
     "output_written": {},
+    "output_not_writable": {"reason": str},
     "output_failed": {"reason": str},
     "record_failed": {"reason": str},
     "tracking_failed": {"reason": str},

@@ -34,6 +34,7 @@ from umbel.server.telemetry.traffic import Traffic
 
 UNRELEASED = (job_states.CLOSING, job_states.EVALUATING, job_states.RELEASING)
 OPEN = (job_states.TRAINING, *UNRELEASED)
+OUTPUT_NOT_WRITABLE = "OutputNotWritable"
 MISSING_SILOS = "fl_job_rounds_missing_silos_in_a_row"
 
 
@@ -67,6 +68,8 @@ class Publication:
 
     Attributes:
         output_uri: Where the final model is copied to. Empty if no copy is wanted.
+        output_edited: Set when ``output_uri`` has changed.
+        output_warning: Why ``output_uri`` cannot be written now, or "".
         ended_was_read: Set once a caller of ``/status`` has read that the job has ended.
     """
 
@@ -106,6 +109,8 @@ class Publication:
         self._model: dict[str, Any] = {}
         self.tracking = False  # trackers have yet to be told of the end
         self.output_uri = job.spec.model.output.uri
+        self.output_edited = asyncio.Event()
+        self.output_warning = ""
         self._output: dict[str, Any] = {}  # whether the copy of the model was written; empty until then
         self._between = Traffic()  # already published between rounds; the next round's record includes it
 
@@ -140,6 +145,13 @@ class Publication:
             value: The metric and its value.
         """
         record.best = {**self._model, "path": str(path), **value}
+
+    def edit_output(self, uri: str, view: View) -> None:
+        """Changes where the final model is copied to, unless the job has ended and no upload is pending."""
+        if uri != self.output_uri and (view.phase not in job_states.ENDED or self._is_uploading(view)):
+            self._log("edited", what="output")
+            self.output_uri = uri
+            self.output_edited.set()
 
     def output_written(self) -> None:
         self._output = {"written": True, "message": ""}
@@ -227,6 +239,8 @@ class Publication:
         left = view.seconds_left
         rows = self.silos.rows(view.phase, view.reason)
         warnings = {**warn_of_other_code(self.silos.with_other_code), **view.warnings}
+        if self.output_warning and view.phase not in job_states.ENDED:
+            warnings[OUTPUT_NOT_WRITABLE] = self.output_warning
         return {
             **self._identity,
             "phase": view.phase,
@@ -269,8 +283,10 @@ class Publication:
         )
 
     def _is_copying(self, view: View) -> bool:
-        to_output = view.phase == job_states.COMPLETE and bool(self.output_uri) and not self._output
-        return to_output or (self.tracking and view.phase in job_states.ENDED)
+        return self._is_uploading(view) or (self.tracking and view.phase in job_states.ENDED)
+
+    def _is_uploading(self, view: View) -> bool:
+        return view.phase == job_states.COMPLETE and bool(self.output_uri) and not self._output
 
     def exposition(self, view: View, silos_expire: float | None = None, server_expires: float | None = None) -> bytes:
         """Returns the text of ``/metrics``.

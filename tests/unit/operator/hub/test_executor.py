@@ -40,6 +40,28 @@ async def test_a_deleted_job_takes_only_its_own_unretained_volume(
 
 
 @pytest.mark.parametrize(
+    ("conditions", "is_kept"),
+    [
+        ({"Complete": "True", "OutputWritten": "True"}, False),
+        ({"Complete": "True", "OutputWritten": "False"}, True),
+        ({"Complete": "True"}, True),  # the server has exited before the operator could ask it
+        ({"Failed": "True"}, False),
+    ],
+)
+async def test_an_unretained_volume_stays_unless_its_model_was_uploaded(
+    conditions: dict[str, str], is_kept: bool
+) -> None:
+    api = Api()
+    volume = names.model_volume("study", "current")
+    api.put("PersistentVolumeClaim", volume, "default", labels=make_labels("study", "current"))
+    spec = {"model": {"retain": False, "output": {"uri": "s3://models/study/"}}}
+    status = {"conditions": [{"type": type_, "status": value} for type_, value in conditions.items()]}
+    await PlanExecutor(api, admin=None).remove({"metadata": METADATA, "spec": spec, "status": status}, clients=[])
+    assert api.names("PersistentVolumeClaim") == ([volume] if is_kept else [])
+    assert not is_kept or names.OUTPUT_ERROR in api.one("PersistentVolumeClaim", volume)["metadata"]["annotations"]
+
+
+@pytest.mark.parametrize(
     ("job", "uid", "is_deleted"), [("study", "earlier", True), ("study", "current", False), ("other", "other", False)]
 )
 async def test_a_conflicting_client_is_deleted_only_if_an_earlier_job_left_it(

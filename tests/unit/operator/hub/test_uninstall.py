@@ -219,7 +219,8 @@ async def test_other_errors_are_raised(hub: Hub) -> None:
         ([], "", True, False),
         (["--yes"], "", False, True),
         (["--keep"], "", False, False),
-        ([], None, False, True),  # no terminal: the chart's hook, or a pipeline
+        ([], None, False, False),  # no terminal
+        (["--yes"], None, False, True),
     ],
 )
 def test_a_person_is_asked_before_anything_is_deleted(
@@ -238,7 +239,7 @@ def test_a_person_is_asked_before_anything_is_deleted(
     code = main.run(["hub", "uninstall", *options])
     assert ("at https://hub.example.org: all jobs (2), all silos (2)" in capsys.readouterr().err) == asked
     assert ("umbel-ca" not in hub.names("Secret")) == deleted
-    declined = asked and not deleted
+    declined = not deleted and "--keep" not in options
     assert (code != 0, hub.calls == []) == (declined, declined)
 
 

@@ -1,0 +1,23 @@
+"""Stores a server's last status for `umbel run`, whose last poll may be old if it was suspended."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+from umbel.common import files
+from umbel.server.options import Options
+
+
+def locate(endpoints: Path) -> Path:
+    return endpoints.with_name("final-status.json")
+
+
+def store(options: Options, read_status: Callable[[], Mapping[str, Any]]) -> None:
+    """Writes the status beside the server's endpoints, if it has an observer."""
+    if options.observer and options.endpoints:
+        with contextlib.suppress(OSError):  # on a full disk, the observer keeps its last poll
+            files.replace(locate(options.endpoints), json.dumps(read_status()).encode())
