@@ -60,6 +60,60 @@ spec:
             is not a valid DNS label; use lower-case letters, digits and '-', beginning and ending with
             a letter or digit
           fieldPath: .metadata.name
+        - rule: >-
+            (has(self.spec.preflight) ? has(oldSelf.spec.preflight) && self.spec.preflight == oldSelf.spec.preflight
+            : !has(oldSelf.spec.preflight)) || !(oldSelf.?status.?defaults.orValue('0.5') != '0.5') &&
+            !self.spec.?preflight.orValue(false) && !oldSelf.spec.?preflight.orValue(false)
+          message: cannot change once the job exists; apply a new job, which may continue this one with
+            spec.continueFrom
+          reason: FieldValueForbidden
+          fieldPath: .spec.preflight
+        - rule: >-
+            (has(self.spec.analysis) ? has(oldSelf.spec.analysis) && self.spec.analysis == oldSelf.spec.analysis
+            : !has(oldSelf.spec.analysis)) || !(oldSelf.?status.?defaults.orValue('0.5') != '0.5') &&
+            has(self.spec.analysis) && has(oldSelf.spec.analysis) && (has(self.spec.analysis.columns)
+            ? has(oldSelf.spec.analysis.columns) && self.spec.analysis.columns == oldSelf.spec.analysis.columns
+            : !has(oldSelf.spec.analysis.columns)) && (has(self.spec.analysis.digits) ? has(oldSelf.spec.analysis.digits)
+            && self.spec.analysis.digits == oldSelf.spec.analysis.digits : !has(oldSelf.spec.analysis.digits))
+            && (has(self.spec.analysis.minSiloRows) ? has(oldSelf.spec.analysis.minSiloRows) && self.spec.analysis.minSiloRows
+            == oldSelf.spec.analysis.minSiloRows : !has(oldSelf.spec.analysis.minSiloRows)) && (has(self.spec.analysis.rulesApplyTo)
+            ? has(oldSelf.spec.analysis.rulesApplyTo) && self.spec.analysis.rulesApplyTo == oldSelf.spec.analysis.rulesApplyTo
+            : !has(oldSelf.spec.analysis.rulesApplyTo)) && (has(self.spec.analysis.results) ? has(oldSelf.spec.analysis.results)
+            && self.spec.analysis.results == oldSelf.spec.analysis.results : !has(oldSelf.spec.analysis.results))
+            && size(self.spec.analysis.steps) == size(oldSelf.spec.analysis.steps) && [0, 1, 2, 3, 4,
+            5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28,
+            29, 30, 31].all(i, i >= size(self.spec.analysis.steps) || self.spec.analysis.steps[i] == oldSelf.spec.analysis.steps[i]
+            || has(self.spec.analysis.steps[i].glm) && has(oldSelf.spec.analysis.steps[i].glm) && (has(self.spec.analysis.steps[i].glm.title)
+            ? has(oldSelf.spec.analysis.steps[i].glm.title) && self.spec.analysis.steps[i].glm.title ==
+            oldSelf.spec.analysis.steps[i].glm.title : !has(oldSelf.spec.analysis.steps[i].glm.title))
+            && (has(self.spec.analysis.steps[i].glm.where) ? has(oldSelf.spec.analysis.steps[i].glm.where)
+            && self.spec.analysis.steps[i].glm.where == oldSelf.spec.analysis.steps[i].glm.where : !has(oldSelf.spec.analysis.steps[i].glm.where))
+            && (has(self.spec.analysis.steps[i].glm.name) ? has(oldSelf.spec.analysis.steps[i].glm.name)
+            && self.spec.analysis.steps[i].glm.name == oldSelf.spec.analysis.steps[i].glm.name : !has(oldSelf.spec.analysis.steps[i].glm.name))
+            && (has(self.spec.analysis.steps[i].glm.formula) ? has(oldSelf.spec.analysis.steps[i].glm.formula)
+            && self.spec.analysis.steps[i].glm.formula == oldSelf.spec.analysis.steps[i].glm.formula :
+            !has(oldSelf.spec.analysis.steps[i].glm.formula)) && (has(self.spec.analysis.steps[i].glm.family)
+            ? has(oldSelf.spec.analysis.steps[i].glm.family) && self.spec.analysis.steps[i].glm.family
+            == oldSelf.spec.analysis.steps[i].glm.family : !has(oldSelf.spec.analysis.steps[i].glm.family))
+            && (has(self.spec.analysis.steps[i].glm.weights) ? has(oldSelf.spec.analysis.steps[i].glm.weights)
+            && self.spec.analysis.steps[i].glm.weights == oldSelf.spec.analysis.steps[i].glm.weights :
+            !has(oldSelf.spec.analysis.steps[i].glm.weights)) && (has(self.spec.analysis.steps[i].glm.offset)
+            ? has(oldSelf.spec.analysis.steps[i].glm.offset) && self.spec.analysis.steps[i].glm.offset
+            == oldSelf.spec.analysis.steps[i].glm.offset : !has(oldSelf.spec.analysis.steps[i].glm.offset))
+            && (has(self.spec.analysis.steps[i].glm.adjustForSilo) ? has(oldSelf.spec.analysis.steps[i].glm.adjustForSilo)
+            && self.spec.analysis.steps[i].glm.adjustForSilo == oldSelf.spec.analysis.steps[i].glm.adjustForSilo
+            : !has(oldSelf.spec.analysis.steps[i].glm.adjustForSilo)) && (has(self.spec.analysis.steps[i].glm.covariance)
+            ? has(oldSelf.spec.analysis.steps[i].glm.covariance) && self.spec.analysis.steps[i].glm.covariance
+            == oldSelf.spec.analysis.steps[i].glm.covariance : !has(oldSelf.spec.analysis.steps[i].glm.covariance))
+            && (has(self.spec.analysis.steps[i].glm.auc) ? has(oldSelf.spec.analysis.steps[i].glm.auc)
+            && self.spec.analysis.steps[i].glm.auc == oldSelf.spec.analysis.steps[i].glm.auc : !has(oldSelf.spec.analysis.steps[i].glm.auc))
+            && ((has(self.spec.analysis.steps[i].glm.robust) ? has(oldSelf.spec.analysis.steps[i].glm.robust)
+            && self.spec.analysis.steps[i].glm.robust == oldSelf.spec.analysis.steps[i].glm.robust : !has(oldSelf.spec.analysis.steps[i].glm.robust))
+            || !self.spec.analysis.steps[i].glm.?robust.orValue(false) && !oldSelf.spec.analysis.steps[i].glm.?robust.orValue(false)))
+          message: cannot change once the job exists; apply a new job, which may continue this one with
+            spec.continueFrom
+          reason: FieldValueForbidden
+          fieldPath: .spec.analysis
         properties:
           apiVersion:
             description: umbel.dev/v1alpha1.
@@ -1022,12 +1076,6 @@ spec:
               message: 'false is incompatible with spec.results.compareWith: Initial, which needs that
                 evaluation; set it to true, or leave Initial out, as a script with `rounds` has to'
               fieldPath: .evaluation.initial
-            - rule: 'has(self.analysis) ? has(oldSelf.analysis) && self.analysis == oldSelf.analysis :
-                !has(oldSelf.analysis)'
-              message: cannot change once the job exists; apply a new job, which may continue this one
-                with spec.continueFrom
-              reason: FieldValueForbidden
-              fieldPath: .analysis
             - rule: 'has(self.data) ? has(oldSelf.data) && self.data == oldSelf.data : !has(oldSelf.data)'
               message: cannot change once the job exists; apply a new job, which may continue this one
                 with spec.continueFrom
@@ -1044,12 +1092,6 @@ spec:
                 with spec.continueFrom
               reason: FieldValueForbidden
               fieldPath: .continueFrom
-            - rule: 'has(self.preflight) ? has(oldSelf.preflight) && self.preflight == oldSelf.preflight
-                : !has(oldSelf.preflight)'
-              message: cannot change once the job exists; apply a new job, which may continue this one
-                with spec.continueFrom
-              reason: FieldValueForbidden
-              fieldPath: .preflight
             - rule: 'has(self.tracking) ? has(oldSelf.tracking) && self.tracking == oldSelf.tracking :
                 !has(oldSelf.tracking)'
               message: cannot change once the job exists; apply a new job, which may continue this one

@@ -57,6 +57,7 @@ def federated_jobs() -> str:
         rules.setdefault(path, []).append(rule)
     (version,) = definition["spec"]["versions"]
     version["schema"]["openAPIV3Schema"]["properties"]["spec"] = fields.spec(rules)
+    version["schema"]["openAPIV3Schema"][fields.RULES] += fields.root_rules()
     return _text(definition, "runtime/umbel/manifest")
 
 

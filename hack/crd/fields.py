@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
+from crd import stored_defaults
 from umbel.job import Spec
 from umbel.manifest.changes import MUTABLE
 from umbel.manifest.fields import config
@@ -42,6 +43,11 @@ def spec(rules: dict[str, list[Node]]) -> Node:
     app["default"] = {}
     _freeze(node, "spec")
     return node
+
+
+def root_rules() -> list[Node]:
+    """Returns the rules for the immutable fields that `spec` leaves out."""
+    return [{"rule": rule, **FIXED, "fieldPath": f".{path}"} for path, rule in stored_defaults.rules().items()]
 
 
 def _node(field: Node, path: str, rules: dict[str, list[Node]]) -> Node:
@@ -123,7 +129,7 @@ def _key_length(key: Node) -> Node:
 def _freeze(part: Node, path: str) -> None:
     """Add a rule for each field that is not `MUTABLE`."""
     for name, node in part["properties"].items():
-        if f"{path}.{name}" in MUTABLE or node.get("additionalProperties") == UNTYPED:
+        if f"{path}.{name}" in (*MUTABLE, *stored_defaults.FIELDS) or node.get("additionalProperties") == UNTYPED:
             continue
         if "default" not in node and name not in part.get("required", ()):
             # A rule of the field itself would not run when the field is added or removed.

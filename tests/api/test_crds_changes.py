@@ -79,7 +79,7 @@ CHANGES: dict[str, tuple[Any, Any]] = {
     "server.expose.gatewayRef": ({"name": "a"}, {"name": "a", "namespace": "b"}),
     "server.expose.annotations": ({"a": "b"}, {"a": "c"}),
     "suspend": (False, True),
-    "preflight": (False, True),
+    "preflight": (True, False),
     "approvalWaitSeconds": (1, 2),
     "activeDeadlineSeconds": (1, 2),
     "ttlSecondsAfterFinished": (1, 2),
@@ -177,7 +177,7 @@ class TestWhatMayChange:
     def test_the_rounds_of_a_job_with_trials_are_fixed(self, jobs: ResourceWriter, baseline: str) -> None:
         old = dict(jobs.create(job(f"tried-{baseline.lower()}", results__compareWith=[baseline]), dry_run=False).body)
         new = copy.deepcopy(old)
-        new["spec"]["rounds"]["total"] += 1
+        new["spec"]["rounds"]["total"] = 51
         (refusal,) = after(jobs, old, new)
         assert "as no trial would fit" in refusal
 
@@ -201,7 +201,7 @@ class TestWhatMayChange:
         less = {**copy.deepcopy(full), "spec": removed(copy.deepcopy(full["spec"]), steps)}
         more = copy.deepcopy(bare)
         put(more["spec"], steps, CHANGES[path][1])
-        default = FIELDS[steps].get("default")
+        default = False if path == "preflight" else FIELDS[steps].get("default")  # see test_crds_upgrade.py
         before, later = CHANGES[path]
         assert (f"spec.{path}: {CANNOT_CHANGE}" in after(jobs, full, less)) == (not mutable(path) and before != default)
         assert (f"spec.{path}: {CANNOT_CHANGE}" in after(jobs, bare, more)) == (not mutable(path) and later != default)

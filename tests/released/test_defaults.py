@@ -18,6 +18,7 @@ from safetensors.numpy import load_file
 from unit.operator.hub.world import World, started
 
 from umbel.job import load, parse, resolve
+from umbel.manifest.migration import DEFAULTS_OF_0_10, migrate
 from umbel.server.storage.checkpoint_store import stored_settings
 from umbel_operator.agent.decisions.series import read_series
 from umbel_operator.agent.values import federatedclient
@@ -140,7 +141,8 @@ def test_a_stored_run_keeps_its_momentum(old: Path, tmp_path: Path, strategy: st
 @pytest.mark.parametrize(("strategy", "needed"), [("FedNova", "cap"), ("q-FedAvg", "clientLearningRate")])
 def test_an_old_image_refuses_a_step_that_it_lacks(old: Path, strategy: str, needed: str) -> None:
     code = "import json, sys; from umbel.job import parse, resolve; resolve(parse(json.loads(sys.argv[1])))"
-    done = python(old, "-c", code, resolved_manifest(resolve(parse(manifest(strategy)))), check=False)
+    job = migrate(parse(manifest(strategy)), DEFAULTS_OF_0_10)
+    done = python(old, "-c", code, resolved_manifest(resolve(job)), check=False)
     assert f"older than the hub and needs spec.strategy.parameters.{needed}" in image_too_old(done.stderr)
 
 

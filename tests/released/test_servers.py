@@ -1,4 +1,4 @@
-"""A job's image may have an older version of Umbel, whose server refuses fields that it does not know."""
+"""An earlier job's image may have an older version of Umbel, whose server refuses fields that it does not know."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from umbel.job import parse, resolve
+from umbel.manifest.migration import DEFAULTS_OF_0_10, migrate
 from umbel.manifest.strategies import BUILT_IN
 from umbel_operator.hub.manifests.common import resolved_manifest
 
@@ -30,7 +31,7 @@ def paths(value: Any, at: str = "") -> Iterator[str]:
 
 @each()
 @pytest.mark.parametrize("strategy", [name for name in BUILT_IN if name != "DiLoCo"])  # which is new in 0.4.0
-def test_a_job_without_new_features_has_only_fields_that_the_release_knows(release: Path, strategy: str) -> None:
+def test_an_earlier_job_has_only_fields_that_the_release_knows(release: Path, strategy: str) -> None:
     """``server-fields.txt`` has the fields that the operator of that release gave to its servers."""
     known = (release / "server-fields.txt").read_text().splitlines()
     given = {"clientLearningRate": 1} if strategy == "q-FedAvg" else {}
@@ -40,6 +41,6 @@ def test_a_job_without_new_features_has_only_fields_that_the_release_knows(relea
         "silos": [{"name": name, "dataset": "d"} for name in "abc"],
     }
     job = {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "j"}, "spec": spec}
-    for path in paths(json.loads(resolved_manifest(resolve(parse(job))))):
+    for path in paths(json.loads(resolved_manifest(resolve(migrate(parse(job), DEFAULTS_OF_0_10))))):
         told = f"{strategy} {path}" if "parameters" in path else path
         assert any(field == told or field.startswith(f"{told}[]") for field in known), f"{told} is new"

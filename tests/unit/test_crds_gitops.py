@@ -23,7 +23,7 @@ def test_only_the_steps_of_an_analysis_have_defaults_inside_an_atomic_list() -> 
     """Argo CD reports such defaults as a difference, unless the Application has `ServerSideDiff=true`.
 
     Those of the steps have to stay. Stored jobs have them, so applying the same manifest without them would be an
-    edit of an immutable field.
+    edit of an immutable field, unless hack/crd/stored_defaults.py allows for it.
     """
     found = [
         path

@@ -11,10 +11,11 @@ from typing import Any
 import yaml
 from pydantic import ValidationError
 
+from umbel.manifest.changes import DEFAULTS
 from umbel.manifest.document import read
 from umbel.manifest.errors import Fault, JobError, kind, path_of, shown
 from umbel.manifest.fields.job import DEFAULTS_RELEASE, FederatedJob
-from umbel.manifest.migration import FIRST_DEFAULTS, migrate
+from umbel.manifest.migration import CHANGES, DEFAULTS_OF_0_10, FIRST_DEFAULTS, migrate
 from umbel.manifest.pydantic_errors import faults_of
 from umbel.manifest.stored import changed_arguments, codes_with_leading_zeros
 from umbel.manifest.yaml_io import Dumper
@@ -56,10 +57,21 @@ def parse(data: Mapping[str, Any]) -> FederatedJob:
 
     The mappings in `config` are sorted by key, as a cluster has them. `resolve` checks whether the fields fit together.
     """
-    job = _validated(data)
+    job = _validated(_without_record(data))
     for config in (job.spec.app.config, *(silo.config for silo in job.spec.silos)):
         _sort_keys(config)
     return job
+
+
+def parse_from_hub(data: Mapping[str, Any]) -> FederatedJob:
+    """Like `parse`, for the manifest that a hub has written for a server. It records its defaults from 0.11 on."""
+    return migrate(parse(data), data.get(DEFAULTS, DEFAULTS_OF_0_10))
+
+
+def _without_record(data: Mapping[str, Any]) -> Mapping[str, Any]:
+    if isinstance(data, Mapping) and data.get(DEFAULTS) in tuple(CHANGES):
+        return {key: value for key, value in data.items() if key != DEFAULTS}
+    return data
 
 
 def _sort_keys(value: Any) -> None:

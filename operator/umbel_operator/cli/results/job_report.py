@@ -11,8 +11,9 @@ import click
 from umbel.common.contracts import job_states, silo_rows
 from umbel.common.contracts.silo_rows import SiloRow
 from umbel.core.round_record import INITIAL_FILE
-from umbel.job import FederatedJob, parse, resolve
+from umbel.job import FederatedJob, resolve
 from umbel.manifest.preparation import KEPT
+from umbel.manifest.read import parse_from_hub
 from umbel.provenance.origin import FILE as ORIGIN
 from umbel.provenance.record import build_record, parse_history
 from umbel.report import records
@@ -118,4 +119,4 @@ def _outcome(volume: ModelVolume, live: Object | None) -> tuple[str, str]:
 async def _manifest(kube: Kube, volume: ModelVolume) -> FederatedJob | None:
     """Returns the job as its server read it, with the silos that took part."""
     config_map = await kube.get(CONFIG_MAP, names.server(volume.job), volume.namespace)
-    return resolve(parse(json.loads(config_map["data"]["job.json"]))) if config_map else None
+    return resolve(parse_from_hub(json.loads(config_map["data"]["job.json"]))) if config_map else None

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from umbel.job import FederatedJob
+from umbel.manifest.changes import DEFAULTS
 from umbel.manifest.fields.rounds import LOSS
 from umbel.manifest.migration import is_new
 from umbel_operator import names
@@ -66,9 +67,12 @@ def meta(job: JobIdentity, name: str, *, owned: bool = True, **more: Any) -> Obj
 def resolved_manifest(job: FederatedJob) -> str:
     """Returns the manifest that the server reads, with all defaults and without the API server's own fields.
 
-    A server of an earlier version refuses fields that it does not know. So a `loss` that the job does not declare is
-    left out, as every server adds it. So are the empty `config` of a silo, the usual mode and transport, unused
-    compression and bias correction, and what only the operator needs to know about approvals and the Service.
+    A server of an earlier version refuses fields that it does not know. A new job makes use of that: it records the
+    release of its defaults in a field that no server before 0.11 knows, so that it never runs with older defaults.
+
+    An earlier job keeps its bytes. So a `loss` that the job does not declare is left out, as every server adds it. So
+    are the empty `config` of a silo, the usual mode and transport, unused compression and bias correction, and what
+    only the operator needs to know about approvals and the Service.
     """
     spec = job.spec.model_dump(mode="json", by_alias=True, exclude_none=True)
     if not is_new(job):
@@ -97,6 +101,8 @@ def resolved_manifest(job: FederatedJob) -> str:
         del spec["strategy"]["parameters"]["biasCorrection"]
     metadata = {"name": job.metadata.name, "namespace": job.metadata.namespace}
     body = {"apiVersion": job.api_version, "kind": job.kind, "metadata": metadata, "spec": spec}
+    if is_new(job):
+        body[DEFAULTS] = job.defaults.release
     return json.dumps(body, indent=1, sort_keys=True) + "\n"
 
 

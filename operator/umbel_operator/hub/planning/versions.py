@@ -4,7 +4,12 @@ from __future__ import annotations
 
 import re
 
+from umbel.manifest.changes import DEFAULTS
+from umbel.manifest.fields.job import DEFAULTS_RELEASE
+
 UNKNOWN_FIELD = re.compile(r"(spec\.\S+): unknown field")
+# How a server before 0.11 refuses every new job; see `resolved_manifest`.
+UNKNOWN_DEFAULTS = re.compile(rf"(?<![\w.]){DEFAULTS}: unknown field")
 UNKNOWN_BASELINE = re.compile(r"(spec\.results\.compareWith)\[\d+\]: is '(\w+)', not one of")
 # How a server before 0.5 refuses the values that select the default steps of FedNova and q-FedAvg.
 UNKNOWN_STEP = re.compile(r"(spec\.strategy\.parameters\.(?:cap|clientLearningRate)): 0(?:\.0)? is ")
@@ -24,6 +29,8 @@ def image_too_old(faults: str) -> str:
     """Like `operator_too_old`, for the faults of a server, whose manifest the operator has checked."""
     fields = _unknown_fields(faults)
     remedy = "build the image on the hub's version of Umbel, and apply the job again"
+    if UNKNOWN_DEFAULTS.search(faults):
+        return f"Umbel in spec.app.image is older than {DEFAULTS_RELEASE}, which a new job needs; {remedy}"
     step = UNKNOWN_STEP.search(faults)
     if NO_MASKED_EVALUATION.search(faults):
         fields = ", ".join(filter(None, [fields, "secure aggregation in an evaluation job"]))
