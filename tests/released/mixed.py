@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import socket
 import ssl
+import subprocess
 import urllib.request
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
@@ -41,6 +42,7 @@ class Federation:
     def __init__(self, processes: Processes, folder: Path, clients: Path, runtimes: Mapping[str, Path | None]) -> None:
         self._processes, self._folder, self._clients, self._runtimes = processes, folder, clients, runtimes
         self._state = folder / "server"
+        self._started: dict[str, subprocess.Popen[str]] = {}
         authority = pki.Authority.create(folder / "ca")
         authority.issue(folder / "tls/server", pki.server_id(pki.TRUST_DOMAIN, NAMESPACE, JOB), [SERVER_NAME])
         self._observer = authority.issue(folder / "tls/observer", pki.observer_id(pki.TRUST_DOMAIN))
@@ -51,13 +53,20 @@ class Federation:
     def _silos(self) -> list[str]:
         return [name for name in self._runtimes if name != "server"]
 
-    def start(self) -> None:
+    def start(self, listen: str = "grpcs://127.0.0.1:0") -> None:
         self._start(
             "server",
             *("--job", self._clients / "job.yaml", "--uid", "one", "--endpoints", self._folder / "endpoints.json"),
-            *("--listen", "grpcs://127.0.0.1:0", "--admin", "127.0.0.1:0", "--http", "127.0.0.1:0"),
+            *("--listen", listen, "--admin", "127.0.0.1:0", "--http", "127.0.0.1:0"),
             *("--observer", pki.observer_id(pki.TRUST_DOMAIN)),
         )
+
+    def kill_and_restart_server(self) -> None:
+        address = self._endpoints()["federation"]
+        self._started["server"].kill()
+        self._started["server"].wait()
+        (self._folder / "endpoints.json").unlink()
+        self.start(address)
 
     def join(self) -> None:
         """Start the silos, once the server is ready."""
@@ -71,7 +80,7 @@ class Federation:
 
     def _start(self, name: str, *options: str | Path) -> None:
         runtime = self._runtimes[name]
-        self._processes.start(
+        self._started[name] = self._processes.start(
             [
                 *("server" if name == "server" else "client", "--tls", self._folder / "tls" / name),
                 *("--state", self._folder / name, "--path", self._clients, *options),

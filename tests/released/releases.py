@@ -5,6 +5,7 @@ it. The tests beside the folders play all of them with today's product. A new re
 
 from __future__ import annotations
 
+import json
 import subprocess
 import tomllib
 from collections.abc import Mapping
@@ -17,7 +18,7 @@ HERE = Path(__file__).parent
 # The oldest first.
 COMMITS = (
     *("4c7f213", "1e9b297", "7df7c50", "a2fa4c27", "dbb244ad"),
-    *("d298d924", "53a4aca3", "b9f42743", "8bcd2e04", "d4062b39"),
+    *("d298d924", "53a4aca3", "b9f42743", "8bcd2e04", "d4062b39", "547be614"),
 )
 RELEASES = [HERE / commit for commit in COMMITS]
 
@@ -64,13 +65,22 @@ def _write_metadata(release: Path, runtime: Path) -> None:
     (metadata / "entry_points.txt").write_text("\n".join(lines))
 
 
-def unpacked(file: Path, folder: Path) -> Path:
-    """The directory of the run. What it knows of its job's folder is where that lies now."""
+def extract(file: Path, folder: Path) -> None:
     # The module tarfile has no filters in Debian 12's Python, and warns without one in later versions.
     subprocess.run(["tar", "--extract", "--no-same-owner", "--file", file, "--directory", folder], check=True)
+
+
+def unpacked(file: Path, folder: Path) -> Path:
+    """The directory of the run. What it knows of its job's folder is where that lies now."""
+    extract(file, folder)
     facts = folder / "run/run.json"
     facts.write_text(facts.read_text().replace("JOB", str(folder / "job")))
     return folder / "run"
+
+
+def evaluations(history: Path) -> list[dict[str, float]]:
+    """Returns the published metrics of each round's evaluation."""
+    return [json.loads(line)["evaluate"] for line in history.read_text().splitlines()]
 
 
 def kept(given: Any, read: Any) -> bool:

@@ -18,7 +18,7 @@ from safetensors.numpy import load_file
 from umbel.cli import main
 from umbel.simulation.snapshot import FORMAT
 
-from .releases import HERE, files, unpacked
+from .releases import HERE, evaluations, files, unpacked
 
 SAMPLES = sorted(HERE.glob("simulations/*.tar.gz"))
 COUNTS = ("round", "attempt", "outcome", "started", "invited", "full", "lost", "best")
@@ -66,6 +66,14 @@ def test_a_checkpoint_goes_on(file: Path, tmp_path: Path, capsys: pytest.Capture
 def test_a_checkpoint_with_an_optimizer_goes_on(file: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     resume_and_compare(file, tmp_path)
     assert "repeats" not in "".join(capsys.readouterr())
+
+
+@files("stopped-simulation-plain-metric.tar.gz")
+def test_a_simulation_keeps_its_defaults_and_its_plain_metric(file: Path, tmp_path: Path) -> None:
+    resume_and_compare(file, tmp_path)
+    run, expected = tmp_path / "run", tmp_path / "expected"
+    np.testing.assert_equal(load_file(run / "model.safetensors"), load_file(expected / "model.safetensors"))
+    assert evaluations(run / "server/state/history.jsonl") == evaluations(expected / "history.jsonl")
 
 
 def test_every_format_has_a_sample() -> None:

@@ -11,7 +11,7 @@ import pytest
 from process.harness import Processes, processes
 from safetensors.numpy import load_file
 
-from .releases import files, unpacked
+from .releases import evaluations, files, unpacked
 
 pytestmark = pytest.mark.process
 
@@ -46,7 +46,8 @@ def test_a_stopped_run_goes_on(file: Path, tmp_path: Path) -> None:
 def test_a_stopped_run_ends_with_the_models_of_its_release(file: Path, tmp_path: Path) -> None:
     """With a buffer, a private tensor and a best model; from 7df7c50 on also with SCAFFOLD and secure aggregation.
     The run with torch has an optimizer, a scheduler and a counter in each silo, and a server that spools. The
-    script has the objects of its `keep`, and its random generators.
+    script has the objects of its `keep`, and its random generators. The one with a plain metric leaves unset the
+    fields whose defaults 0.11 has changed.
 
     1e9b297 rounded bfloat16 weights after every step. Today's server does not, so these may differ by that rounding.
     """
@@ -58,7 +59,11 @@ def test_a_stopped_run_ends_with_the_models_of_its_release(file: Path, tmp_path:
         assert found.keys() == expected.keys()
         for tensor, array in expected.items():
             tolerance = 2**-6 if array.dtype == ml_dtypes.bfloat16 and file.parent.name == "1e9b297" else 1e-6
+            if file.parent.name == "547be614" and "torch" not in file.name:  # torch's kernels depend on the CPU
+                tolerance = 0
             np.testing.assert_allclose(found[tensor].astype(float), array.astype(float), rtol=tolerance, err_msg=tensor)
+    if (history := tmp_path / "expected/history.jsonl").exists():
+        assert evaluations(run / "server/state/history.jsonl") == evaluations(history)
 
 
 def resume(started: Processes, run: Path) -> int:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
@@ -168,3 +169,13 @@ def test_the_message_of_a_rule_has_a_remedy(name: str) -> None:
     for rule in rules:
         text = rule.get("message") or rule["messageExpression"]
         assert "; " in text, rule
+
+
+@pytest.mark.parametrize("name", ["total", "timeoutSeconds", "preflight", "mean", "robust"])
+def test_a_rule_asks_for_a_field_that_stays_unset_before_it_reads_it(name: str) -> None:
+    for _, node in crd_nodes(schema("federatedjobs"), ""):
+        for rule in node.get("x-kubernetes-validations", ()):
+            for text in (rule["rule"], rule.get("messageExpression", "")):
+                code = re.sub(r"'[^']*'", "", text)
+                for read in re.findall(rf"[\w.\[\]]+\.{name}\b", code):
+                    assert f"has({read})" in code + rule["rule"], text

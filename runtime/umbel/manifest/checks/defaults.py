@@ -1,7 +1,6 @@
-"""Finds the defaults of a built-in strategy that a job's author should know of.
+"""Finds the defaults that a job's author should know of: those of a built-in strategy, and those that have changed.
 
-Runs and simulations print these notices before round 1, and the operator records each as a Normal Event. They are no
-risks, since the job may well be healthy.
+They are no risks, since the job may well be healthy.
 """
 
 from __future__ import annotations
@@ -10,11 +9,17 @@ from collections.abc import Iterator
 
 from umbel.manifest import strategies
 from umbel.manifest.fields.job import FederatedJob
+from umbel.manifest.migration import is_new
 from umbel.manifest.traits import Trait
+
+KNOWN_MEANS = ("loss", "accuracy", "mae", "mse")
 
 
 def describe_defaults(job: FederatedJob) -> Iterator[str]:
-    """Yields a notice if a resolved job has left out a parameter whose default cannot suit every model."""
+    """Yields a notice if a resolved job has left out a parameter whose default cannot suit every model.
+
+    Runs and simulations print it before round 1, and the operator records it as a Normal Event.
+    """
     strategy = job.spec.strategy
     profile = strategies.STRATEGIES.get(strategy.name)
     given = job.defaults.given_parameters
@@ -28,3 +33,25 @@ def describe_defaults(job: FederatedJob) -> Iterator[str]:
             f"{strategy.name} {Trait.ADAPTIVE_STEP.value}, so scale a regression's target to about 1, and choose the "
             f"rate with `{sweep}`"
         )
+
+
+def describe_changed_defaults(job: FederatedJob) -> Iterator[str]:
+    """Yields a line for each unset field that makes a new job behave otherwise than under the previous release."""
+    spec = job.spec
+    if not is_new(job):
+        return
+    if spec.app.script and not spec.rounds.has_total:
+        yield "spec.rounds.total: the script is no longer ended after 50 rounds; set it if its loop has no length"
+    if not spec.rounds.has_timeout and not spec.pool and not spec.app.program:
+        yield "spec.rounds.timeoutSeconds: after 600 s, a round is now extended for a silo that is still working"
+    if not spec.is_set("preflight") and not (spec.pool or spec.app.program or spec.continue_from):
+        yield "spec.preflight: each silo now tries the job before round 1"
+    for number, step in enumerate(spec.analysis.steps if spec.analysis else ()):
+        if step.glm and step.glm.weights and step.glm.robust is None:
+            yield f"spec.analysis.steps[{number}].glm.robust: a weighted model now has robust standard errors"
+    for number, metric in enumerate(spec.metrics):
+        if metric.name not in KNOWN_MEANS and not metric.is_set("mean"):
+            yield (
+                f"spec.metrics[{number}].mean: a plain number for {metric.name} now fails the job; report it with "
+                "umbel.metrics, or set mean: true if it is a mean over examples"
+            )

@@ -1,0 +1,15 @@
+# Secure aggregation with a preflight, and with a declared loss.
+apiVersion: umbel.dev/v1alpha1
+kind: FederatedJob
+metadata: {name: digits}
+spec:
+  app: {image: "images.example.org/umbel/study:1", client: "client:app"}
+  preflight: true
+  rounds: {total: 5, timeoutSeconds: 900}
+  strategy: {name: FedAvgM}
+  privacy: {secureAggregation: Everyone}
+  metrics: [{name: loss}, {name: recall, min: 0, max: 1}]
+  silos:
+    - {name: hospital-a, dataset: digits}
+    - {name: hospital-b, dataset: digits}
+    - {name: hospital-c, dataset: digits}

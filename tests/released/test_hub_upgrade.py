@@ -1,0 +1,167 @@
+"""A job that a hub of 0.10.0 has begun goes on undisturbed, and a new job does not run on an image of that release.
+
+``custom-resources.json.gz`` has what the release's operator wrote for each of its manifests.
+"""
+
+from __future__ import annotations
+
+import gzip
+import json
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+from process import harness
+from unit.operator.hub.world import World, started
+
+from umbel.job import resolve
+from umbel.manifest.read import parse_from_hub
+from umbel.wire import pki
+from umbel_operator.agent.values import federatedclient
+from umbel_operator.agent.values.request import request_of
+from umbel_operator.hub.observed import key
+from umbel_operator.hub.planning.plan import Apply
+
+from .mixed import Federation
+from .releases import HERE, taken_from
+
+RELEASE = HERE / "547be614"
+NAMES = [file.stem for file in sorted(RELEASE.glob("manifests/*.yaml"))]
+EDITABLE = ["timeoutSeconds", "graceSeconds", "gatherSeconds", "evaluationTimeoutSeconds"]  # as its server says
+CLIENT = """
+import pathlib, time
+import numpy as np
+import umbel
+
+HOLD = pathlib.Path(__file__).with_name("hold")
+
+class App(umbel.Client):
+    def initial(self, ctx):
+        return {"w": np.zeros(1, np.float32)}
+
+    def num_examples(self, ctx):
+        return 20
+
+    def fit(self, parameters, ctx):
+        if ctx.round == 3 and HOLD.exists():
+            HOLD.with_name("held").touch()
+            while HOLD.exists():
+                time.sleep(0.02)
+        parameters["w"] += 1
+        return umbel.Update(parameters)
+
+    def evaluate(self, parameters, ctx):
+        return umbel.Evaluation(20, {"recall": 0.5})
+
+    def finished(self, parameters, ctx):
+        (ctx.state_dir / "finished").write_text("")
+
+app = App()
+"""
+
+
+def recorded(name: str) -> dict[str, Any]:
+    return dict(json.loads(gzip.decompress((RELEASE / "custom-resources.json.gz").read_bytes()))[name])
+
+
+def manifest_in(objects: Any) -> str:
+    return str(next(obj for obj in objects if obj["kind"] == "ConfigMap")["data"]["job.json"])
+
+
+def store_defaults(spec: dict[str, Any]) -> None:
+    """Adds the defaults of the release's CRD that today's CRD lacks. The API server in memory stores none."""
+    spec["rounds"] = {"total": 50, "timeoutSeconds": 600, **spec.get("rounds", {})}
+    spec.setdefault("preflight", False)
+    for step in spec.get("analysis", {}).get("steps", ()):
+        step["glm"].setdefault("robust", False)
+
+
+def upgraded(name: str, state: str = "running") -> World:
+    before = recorded(name)
+    world = World()
+    world.obj = before["job"]
+    if state != "applied again":
+        store_defaults(world.obj["spec"])
+    if state == "waiting":
+        waiting = [entry for entry in world.status["conditions"] if entry["type"] == "Progressing"]
+        world.obj["status"] = {"defaults": world.status["defaults"], "conditions": waiting}
+    else:
+        world.clients = before["clients"]
+    if state in ("running", "applied again"):
+        world.objects = {key(obj): obj for obj in before["objects"]}
+    world.settle()
+    return world
+
+
+@pytest.mark.parametrize("state", ["running", "applied again", "restored", "waiting"])
+@pytest.mark.parametrize("name", NAMES)
+def test_the_server_and_the_agents_get_the_same_bytes(name: str, state: str) -> None:
+    before, world = recorded(name), upgraded(name, state)
+    assert world.objects == {key(obj): obj for obj in before["objects"]}
+    assert {name: it["spec"] for name, it in world.clients.items()} == {
+        name: it["spec"] for name, it in before["clients"].items()
+    }
+    digests = {name: request_of(federatedclient.read(it)).fingerprint for name, it in world.clients.items()}
+    assert digests == before["approved"]
+    assert (world.deleted, world.status["defaults"]) == ([], "0.5")
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_the_running_server_gets_the_same_edits(name: str) -> None:
+    world = upgraded(name)
+    stateful_set = next(obj for obj in world.objects.values() if obj["kind"] == "StatefulSet")
+    world.do(Apply(stateful_set))  # which gives it a pod
+    world.serve(editable=EDITABLE)
+    world.settle()
+    assert world.instructions is not None
+    assert {"total": world.instructions.total, "timeouts": world.instructions.timeouts} == recorded(name)[
+        "instructions"
+    ]
+
+
+def test_todays_server_reads_the_manifest_of_such_a_job_with_its_defaults() -> None:
+    """An analysis that has waited gets today's stock image, and a tag may point to another image by now."""
+    spec = resolve(parse_from_hub(json.loads(manifest_in(recorded("script")["objects"])))).spec
+    assert (spec.rounds.total, spec.rounds.has_total, spec.preflight) == (50, True, False)
+    assert [metric.mean for metric in spec.metrics if metric.name == "recall"] == [True]
+
+
+@pytest.mark.process
+def test_a_new_job_waits_for_an_image_of_today_although_it_sets_every_changed_field(tmp_path: Path) -> None:
+    world = started(rounds={"total": 3, "timeoutSeconds": 600}, preflight=False)
+    (tmp_path / "job.json").write_text(manifest_in(world.objects.values()))
+    pki.Authority.create(tmp_path / "ca").issue(tmp_path / "tls", pki.server_id(pki.TRUST_DOMAIN, "default", "digits"))
+    options = ["--job", "job.json", "--state", "state", "--tls", "tls", "--uid", "1", "--listen", "grpcs://127.0.0.1:0"]
+    environment = {"PYTHONPATH": str(taken_from(RELEASE, "runtime", tmp_path))}
+    command = [sys.executable, "-m", "umbel", "server", *options]
+    server = subprocess.run(command, env=environment, cwd=tmp_path, capture_output=True, text=True, check=False)
+    for restarts in range(5):
+        world.ends(server.returncode, server.stderr, restarts)
+        world.settle()
+    assert world.said("Progressing") == ("False", "VersionMismatch"), server.stderr
+    assert "spec.app.image is older than 0.11, which a new job needs" in world.condition("Progressing")["message"]
+    assert not world.has("Failed")
+
+
+@pytest.mark.process
+def test_a_server_of_the_release_is_killed_after_the_upgrade_and_the_job_completes(tmp_path: Path) -> None:
+    manifest, hold = tmp_path / "job.yaml", tmp_path / "hold"
+    manifest.write_text(manifest_in(recorded("client")["objects"]))
+    (tmp_path / "client.py").write_text(CLIENT)
+    hold.touch()
+    parties = ("server", "hospital-a", "hospital-b", "hospital-c")
+    with harness.processes() as processes:
+        old = taken_from(RELEASE, "runtime", tmp_path)
+        federation = Federation(processes, tmp_path, tmp_path, dict.fromkeys(parties, old))
+        federation.start()
+        federation.join()
+        harness.wait_for((tmp_path / "held").exists, "round 3")
+        manifest.write_text(manifest_in(upgraded("client").objects.values()))
+        federation.kill_and_restart_server()
+        hold.unlink()
+        result = federation.result()
+    assert (result.status["phase"], result.status["epoch"]) == ("Complete", 2)
+    assert result.models["hospital-a"]["w"].tolist() == [50]
+    assert result.history[-1]["evaluate"] == {"recall": 0.5}

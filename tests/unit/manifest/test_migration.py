@@ -1,0 +1,153 @@
+"""A job that began earlier keeps its defaults, and the fields that a new job leaves unset stay unset."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from unit.manifest.manifests import MANIFEST
+
+from umbel.algorithms import strategy_of, with_forces
+from umbel.algorithms.momentum import FedAvgM
+from umbel.job import Fault, FederatedJob, JobError, Spec, load, parse, resolve
+from umbel.manifest.changes import changed_since, state_settings
+from umbel.manifest.checks import consistency
+from umbel.manifest.checks.defaults import describe_changed_defaults
+from umbel.manifest.migration import is_new, migrate
+from umbel.manifest.read import parse_from_hub, with_rounds
+from umbel.rounds import events as ev
+from umbel.rounds.saved_state import SavedState
+from umbel.rounds.settings import RoundSettings
+from umbel.simulation.settings import prepare
+from umbel_operator.hub.manifests.common import resolved_manifest
+
+SILOS = [{"name": name, "dataset": name} for name in "abcde"]
+WEIGHTED = {"columns": {"x": {}, "z": {}, "w": {}}, "steps": [{"glm": {"formula": "z ~ x", "weights": "w"}}]}
+
+
+class Inheriting(FedAvgM):
+    pass
+
+
+class Deciding(FedAvgM):
+    defaults = {"momentum": 0.3}  # noqa: RUF012
+    forces = {"rounds.partialUpdates": "Refuse"}  # noqa: RUF012
+
+
+def manifest(**spec: Any) -> dict[str, Any]:
+    return {**MANIFEST, "spec": {"app": {"client": "a:b"}, "silos": SILOS, **spec}}
+
+
+def job(release: str = "0.11", **spec: Any) -> FederatedJob:
+    return migrate(parse(manifest(**spec)), release)
+
+
+@pytest.mark.parametrize("release", ["", "0.5"])
+def test_an_earlier_job_gets_the_values_of_0_10(release: str) -> None:
+    spec = resolve(job(release, metrics=[{"name": "recall"}])).spec
+    written = spec.model_dump(mode="json", by_alias=True, exclude_none=True)
+    assert (written["rounds"]["total"], written["rounds"]["timeoutSeconds"], written["preflight"]) == (50, 600, False)
+    assert {"name": "recall", "mean": True} in written["metrics"]
+    analysis = job(release, app={}, analysis=WEIGHTED).spec.analysis_json()
+    assert analysis is not None
+    assert analysis["steps"][0]["glm"]["robust"] is False
+
+
+def test_it_keeps_what_it_has_set() -> None:
+    spec = job("0.5", rounds={"total": 0, "timeoutSeconds": 9}, preflight=True).spec
+    assert (spec.rounds.total, spec.rounds.timeout_seconds, spec.preflight) == (0, 9, True)
+
+
+def test_the_earlier_of_two_records_holds() -> None:
+    assert migrate(job(""), "0.5").defaults.release == migrate(job("0.5"), "").defaults.release == ""
+
+
+@pytest.mark.parametrize(
+    ("name", "release", "momentum", "partial_updates"),
+    [
+        ("FedAvgM", "", 0.9, "Rescale"),
+        ("FedAvgM", "0.5", 0.5, "AsIs"),
+        (f"{__name__}:Inheriting", "", 0.9, "Rescale"),
+        (f"{__name__}:Inheriting", "0.5", 0.5, "AsIs"),
+        (f"{__name__}:Deciding", "", 0.3, "Refuse"),
+    ],
+)
+def test_the_defaults_of_a_strategy(name: str, release: str, momentum: float, partial_updates: str) -> None:
+    resolved = with_forces(resolve(job(release, strategy={"name": name})))
+    assert (strategy_of(resolved).parameters["momentum"], resolved.spec.rounds.partial_updates) == (
+        momentum,
+        partial_updates,
+    )
+
+
+@pytest.mark.parametrize(("release", "trim"), [("", 0.1), ("0.5", 0.25)])
+def test_a_simulation_computes_no_other_default_for_its_cohort(release: str, trim: float) -> None:
+    robust = job(release, strategy={"name": "TrimmedMean"}, privacy={"allowIndividualRelease": True})
+    assert prepare(robust, {}, {}).job.spec.strategy.parameters["trim"] == trim
+
+
+@pytest.mark.parametrize(("record", "is_set"), [({}, True), ({"defaults": "0.5"}, True), ({"defaults": "0.11"}, False)])
+def test_the_manifest_in_the_folder_of_a_run_has_the_runs_defaults(
+    record: dict[str, str], is_set: bool, tmp_path: Path
+) -> None:
+    (tmp_path / "job.yaml").write_text(json.dumps(manifest()))
+    (tmp_path / "run.json").write_text(json.dumps({"uid": "1", "sorted_config": True, **record}))
+    assert load(tmp_path / "job.yaml").spec.rounds.has_total is is_set
+    extended = with_rounds(tmp_path / "job.yaml", 60)[0].spec.rounds
+    assert (extended.total, extended.has_timeout) == (60, is_set)
+
+
+def test_a_new_job_may_continue_an_earlier_one() -> None:
+    stored = state_settings(resolve(job("0.5")))
+    assert stored["defaults"] == "0.5", "which 0.10.0 expects after a rollback"
+    assert changed_since(stored, resolve(job(continueFrom="earlier")), continued=True) == []
+
+
+def test_a_new_refusal_spares_an_earlier_job(monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(spec: Spec) -> Iterator[Fault]:
+        yield Fault("spec.seed", "is refused", "remove it")
+
+    monkeypatch.setattr(consistency, "CHECKS_OF_NEW_JOBS", (refuse,))
+    resolve(resolve(job("0.5")))
+    with pytest.raises(JobError, match="is refused"):
+        resolve(job())
+
+
+def test_unset_fields_reach_the_server_unset() -> None:
+    at_server = resolve(parse_from_hub(json.loads(resolved_manifest(resolve(job())))))
+    assert is_new(at_server)
+    spec = at_server.spec
+    assert (spec.rounds.has_total, spec.rounds.has_timeout, spec.is_set("preflight")) == (False, False, False)
+
+
+def test_an_edit_sets_and_unsets_a_field_also_across_a_restart() -> None:
+    resolved, saved = resolve(job(rounds={"total": 3})), SavedState()
+    assert RoundSettings(resolved, saved).edit(ev.SettingsEdited({"hasTimeout": 1, "hasTotal": 0}))
+    restarted = RoundSettings(resolved, SavedState.from_json(saved.to_json()))
+    assert (restarted.has_timeout, restarted.has_total) == (True, False)
+
+
+def test_a_manifest_cannot_ask_for_earlier_defaults() -> None:
+    with pytest.raises(JobError, match="defaults: unknown field"):
+        parse(manifest() | {"defaults": "0.5"})
+
+
+@pytest.mark.parametrize(
+    ("spec", "fields"),
+    [
+        ({"metrics": [{"name": "accuracy"}, {"name": "error", "mean": True}]}, ["rounds.timeoutSeconds", "preflight"]),
+        ({"rounds": {"timeoutSeconds": 600}, "preflight": False}, []),
+        (
+            {"app": {"script": "a.py"}, "preflight": True, "metrics": [{"name": "recall"}]},
+            ["rounds.total", "rounds.timeoutSeconds", "metrics[0].mean"],
+        ),
+        ({"app": {}, "rounds": {"timeoutSeconds": 600}, "analysis": WEIGHTED}, ["analysis.steps[0].glm.robust"]),
+    ],
+)
+def test_a_dry_run_names_the_unset_fields_whose_defaults_have_changed(spec: dict[str, Any], fields: list[str]) -> None:
+    lines = describe_changed_defaults(job(**spec))
+    assert [line.partition(":")[0] for line in lines] == [f"spec.{field}" for field in fields]
+    assert not list(describe_changed_defaults(job("0.5", **spec)))
