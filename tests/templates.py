@@ -11,9 +11,6 @@ from typing import Any
 from unittest import mock
 
 from umbel.cli.main import run
-from umbel.script.replaced_buffers import REPLACED
-
-BUFFER_NOTICE = REPLACED.partition("{}")[0]  # no template or example may trigger it
 
 
 def alone(folder: Path, *args: Any) -> dict[str, Any]:
@@ -23,8 +20,7 @@ def alone(folder: Path, *args: Any) -> dict[str, Any]:
 
 
 def simulate(folder: Path, *args: Any) -> None:
-    """Runs `umbel simulate`, which has to succeed without a notice about replaced buffers."""
+    """Runs `umbel simulate`, which has to succeed."""
     with contextlib.redirect_stdout(io.StringIO()) as output, contextlib.redirect_stderr(output):
         code = run(["simulate", str(folder), *map(str, args)])
     assert code == 0, output.getvalue()
-    assert BUFFER_NOTICE not in output.getvalue()

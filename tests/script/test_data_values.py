@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import sys
 from pathlib import Path
 from typing import Any
@@ -20,6 +21,8 @@ from umbel.frameworks.torch.managed_module import ManagedModule
 from umbel.privacy.dp_sgd import DpSgd
 from umbel.script.loop_run import LoopRun
 from umbel.script.messages import ScriptTask
+from umbel.sdk.api import WrongResult
+from umbel.sdk.reported_metrics import Remark
 
 from .played_silo import PlayedSilo
 
@@ -65,6 +68,10 @@ class NotingSilo(PlayedSilo):
     def remark(self, about: str, text: str) -> None:
         self.remarks.add(text)
 
+    def send(self, message: Any) -> None:
+        if isinstance(message, Remark):
+            self.remarks.add(message.text)
+
 
 @pytest.fixture(autouse=True)
 def _without_opacus(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -94,11 +101,11 @@ def test_a_script_trains_with_its_own_class_weights_and_does_not_send_them(tmp_p
     assert (module.binary.pos_weight.tolist(), module.classes.weight.tolist()) == ([19], [19, 19])
 
 
-def test_with_opacus_they_are_replaced_with_a_notice(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_with_opacus_they_must_be_constants(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "opacus", None)  # stands in for its slow import
-    silo = train_one_round(Network(weight=19), tmp_path)
-    assert silo.model["logit"].item() == 0.5
-    assert "'binary.pos_weight', 'classes.weight'" in "".join(silo.remarks)
+    with pytest.raises(WrongResult, match=r"'binary\.pos_weight', 'classes\.weight'") as raised:
+        train_one_round(Network(weight=19), tmp_path)
+    assert raised.value.code.name == "ConstantReplaced"
 
 
 @pytest.mark.parametrize(("own", "notices"), [(19, 1), (1, 0)])
@@ -112,21 +119,35 @@ def test_private_class_weights_come_from_the_silos_state(tmp_path: Path) -> None
     assert train_one_round(Network(weight=19), tmp_path, local_parameters=["binary.*"]).model["logit"].item() == 0.5
 
 
-@pytest.mark.parametrize(("mean", "from_file", "notices"), [(60, False, 1), (60, True, 0), (0, False, 0)])
-def test_another_replaced_buffer_gets_a_notice(tmp_path: Path, mean: float, from_file: bool, notices: int) -> None:
+def refusal(is_expected: bool) -> contextlib.AbstractContextManager[Any]:
+    return pytest.raises(WrongResult, match=r"\('mean'\)") if is_expected else contextlib.nullcontext()
+
+
+@pytest.mark.parametrize(("mean", "from_file", "is_refused"), [(60, False, True), (60, True, False), (0, False, False)])
+def test_another_replaced_buffer_is_refused(tmp_path: Path, mean: float, from_file: bool, is_refused: bool) -> None:
     module = Network(mean=mean)
     module.norm(torch.tensor([[1.0], [5.0]]))
-    silo = train_one_round(module, tmp_path, starts_from_file=from_file)
-    assert ["this silo's 'mean' with other values" in text for text in silo.remarks] == [True] * notices
+    with refusal(is_refused):
+        assert not train_one_round(module, tmp_path, starts_from_file=from_file).remarks
     assert module.mean == 0
+
+
+def test_a_replaced_buffer_that_the_training_changes_is_only_initialized(tmp_path: Path) -> None:
+    module = Network(mean=60)
+
+    def count_batch(*_: Any) -> None:
+        module.mean += 1
+
+    module.binary.register_forward_hook(count_batch)
+    assert train_one_round(module, tmp_path).model["mean"] == 1
 
 
 @pytest.mark.parametrize(("own", "differs"), [([250000, 0.9, 0], True), ([250001, 0.1, 1e-7], False)])
 def test_a_large_value_hides_no_other_one_in_a_buffer(tmp_path: Path, own: list[float], differs: bool) -> None:
     module = Network()
     module.mean = torch.tensor(own)
-    silo = train_one_round(module, tmp_path, model=initial_model() | {"mean": np.float32([250000, 0.1, 0])})
-    assert bool(silo.remarks) == differs
+    with refusal(differs):
+        train_one_round(module, tmp_path, model=initial_model() | {"mean": np.float32([250000, 0.1, 0])})
 
 
 def test_a_client_trains_with_its_own_class_weights_and_does_not_send_them() -> None:

@@ -15,7 +15,6 @@ from .study import SMALL, Study
 pytestmark = pytest.mark.process
 
 OF_THE_OTHERS = "1 silo had lost the best weights in a restart, or had missed their round; the job's model is the best"
-THE_LAST = "had lost the best weights in a restart, or had missed their round, so the job's model is the last one"
 FAILS_AT_ITS_END = """
 import numpy as np
 from umbel import script
@@ -32,10 +31,7 @@ raise KeyError("test set")
     [
         ("simulate", "11-", 2, 1, OF_THE_OTHERS),
         ("simulate", "311", 2, 1, OF_THE_OTHERS),
-        ("simulate", "1-", 2, 3, f"1 silo {THE_LAST}"),
-        ("simulate", "--", 2, 3, f"2 silos {THE_LAST}"),
         ("simulate", "33", 2, 3, ""),
-        ("run", "13", 2, 3, f"1 silo {THE_LAST}"),
         ("masked", "111-", 3, 1, OF_THE_OTHERS),
     ],
 )
@@ -55,8 +51,18 @@ def test_best_and_last_weights_are_never_averaged(
     warnings = "\n".join(json.loads((run.path / "run.json").read_text())["warnings"])
     assert said in warnings if said else not warnings
     assert "differ in length" not in warnings
-    if THE_LAST not in said:
-        assert run.history[-1]["loss"] == pytest.approx(level)
+    assert run.history[-1]["loss"] == pytest.approx(level)
+
+
+@pytest.mark.parametrize(("command", "best"), [("simulate", "1-"), ("simulate", "--"), ("run", "13")])
+def test_a_job_fails_if_no_quorum_has_the_same_best_weights(command: str, best: str, tmp_path: Path) -> None:
+    study = Study(tmp_path, [1, 1])
+    for silo, epoch in zip(study.data, best, strict=True):
+        if epoch != "-":
+            study.mark(silo, f"best-{epoch}")
+    run = getattr(study, command)("closing_trainer.py", "{data}", rounds={"total": 9, "quorum": 2})
+    assert (run.outcome, run.reason.partition(":")[0]) == ("Failed", "SomeScriptsEnded")
+    assert run.model["level"].item() == pytest.approx(3), "the last model stays"
 
 
 @pytest.mark.parametrize("command", ["simulate", "run"])

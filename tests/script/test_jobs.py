@@ -109,10 +109,25 @@ def test_a_passing_error_does_not_end_the_scripts_that_are_still_a_quorum(tmp_pa
     assert outcomes(study.simulate(*LINEAR, "--epochs=3", rounds={"quorum": 1})).count("Committed") == 3
 
 
-def test_a_validation_of_other_weights_is_not_published(tmp_path: Path, capsys) -> None:
-    run = Study(tmp_path, [0]).simulate(*LINEAR, "--slip=other weights")
-    assert np.isnan(result(run.path)["seen"]).all()
-    assert "the metrics are not the global model's" in " ".join("".join(capsys.readouterr()).split())
+WORSENING = ["--rate=-0.01", "--epochs=2", "--best"]
+
+
+@pytest.mark.parametrize(
+    ("args", "spec", "code"),
+    [
+        (["--slip=other weights"], {}, "OtherWeightsValidated"),
+        (["--slip=early report"], {}, "ReportBeforeExchange"),
+        (WORSENING, {"compression": {"updates": "Int4"}}, "ClosingRoundUnsupported"),
+        (WORSENING, {"compression": {"model": "Int4"}}, "ClosingRoundUnsupported"),
+        (["--best"], {"strategy": "FedAvgM", "rounds": 1}, "ClosingRoundUnsupported"),
+        (["--closing", "--slip=early report"], {"strategy": "FedAvgM"}, "ClosingRoundUnsupported"),
+    ],
+)
+def test_a_wrong_result_fails_a_simulation_with_its_code(
+    tmp_path: Path, args: list[str], spec: dict, code: str
+) -> None:
+    run = Study(tmp_path, [0]).simulate(*LINEAR, *args, **spec)
+    assert (run.outcome, run.code) == ("Failed", code)
 
 
 @pytest.mark.parametrize(
@@ -120,22 +135,9 @@ def test_a_validation_of_other_weights_is_not_published(tmp_path: Path, capsys) 
     [
         (["--slip=no loop"], {}, "spec.app.script: linear.py exited before its first round"),
         (["--colour=red"], {}, r"linear.py called sys.exit\(2\); check spec.app.args \(linear.py, line \d+"),
-        (["--slip=early report"], {}, r"linear.py, line \d+, in <module>: `report` comes before `exchange`"),
         (["--slip=shape"], {}, r"linear.py, line \d+, in <module>: 'w' has changed its shape from \(3,\) to \(5,\)"),
         (["--auc"], {}, r"linear.py, line \d+, in <module>: `report` was passed auc, which the job does not declare"),
         ([], {"strategy": "FedProx"}, "spec.app.script: FedProx needs a torch module"),
-        (
-            ["--rate=-0.01", "--epochs=2", "--best"],
-            {"compression": {"updates": "Int4"}},
-            "without TopK or Int4; remove it",
-        ),
-        (
-            ["--rate=-0.01", "--epochs=2", "--best"],
-            {"compression": {"model": "Int4"}},
-            "without TopK or Int4; remove it",
-        ),
-        (["--best"], {"strategy": "FedAvgM", "rounds": 1}, "`exchange` after the loop needs a plain mean"),
-        (["--closing", "--slip=early report"], {"strategy": "FedAvgM"}, "`exchange` after the loop needs a plain"),
         ([], {"settings": {"workers": 2}}, "cannot be simulated with --workers"),
     ],
 )
@@ -173,7 +175,7 @@ def test_a_dry_run_tries_restarts(tmp_path: Path, slip: str, said: str) -> None:
 
 def test_a_preflight_finds_a_mistake_before_round_1(tmp_path: Path) -> None:
     run = Study(tmp_path, [0]).run(*LINEAR, "--slip=early report", preflight=True)
-    assert (run.outcome, run.reason.partition(":")[0]) == ("Failed", "PreflightFailed")
+    assert (run.outcome, run.code, run.history) == ("Failed", "ReportBeforeExchange", [])
 
 
 @pytest.mark.parametrize(

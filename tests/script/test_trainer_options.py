@@ -14,6 +14,7 @@ import pytest
 from umbel.script.errors import ScriptError
 from umbel.script.messages import ScriptTask
 from umbel.script.trainers import TrainerRun
+from umbel.sdk.api import WrongResult
 
 from .played_silo import PlayedSilo, alone, assert_equal
 from .script_client import Steps
@@ -51,7 +52,6 @@ OPTIONS = [
     Option("transformers", "accumulation", 6, restarts=False),
     Option("transformers", "plateau stopping", 5, restarts=False),
     Option("transformers", "auto-batch small-gpu", 6),
-    Option("transformers", "auto-batch grows", 8, "begun again", restarts=False),
     Option("transformers", "mixed", 6),
     Option("transformers", "ratio", 4),
     Option("transformers", "steps-in-epochs", 3, "unequal rounds", restarts=False),
@@ -82,6 +82,12 @@ def test_a_trainer_trains_on_the_rows_that_it_trains_on_alone(tmp_path: Path, op
         restarted = PlayedSilo(kills=[3], kills_within=[2, 5])
         restarted.play(*script)
         assert_equal(restarted.model, plain)
+
+
+def test_a_trainer_that_would_repeat_sent_epochs_is_refused(tmp_path: Path) -> None:
+    with pytest.raises(WrongResult) as raised:
+        PlayedSilo().play(Study(tmp_path, [1]), "transformers", "auto-batch grows")
+    assert raised.value.code.name == "EpochsRepeated"
 
 
 def test_the_cap_ends_a_training_by_intervals(tmp_path: Path) -> None:

@@ -322,6 +322,8 @@ class CheckedClient(Caller):
         self._task = task
         self.published = task.published
         self.closing_round = task.closing_round
+        if isinstance(self._app, ScriptClient):
+            self._app.keeps_best = task.best_round is not None
         named = (self._broadcast, task.version, task.round, [self._info.silo], [1.0], task.strategy_parameters, [state])
         return TaskBatch(*named, training_loss=task.training_loss, buffer_values=task.buffer_values)
 

@@ -57,6 +57,7 @@ class JoinedJob:
     model_differences: bool = False
     metric_rules: MetricRules = field(default_factory=MetricRules)
     starts_from_file: bool = False  # spec.model.initial names a checkpoint
+    has_masks: bool = False  # the job has secure aggregation
 
     @cached_property
     def query(self) -> Query:

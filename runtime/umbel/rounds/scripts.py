@@ -1,17 +1,17 @@
 """Ends a job whose silos run a script.
 
-A script may still fail after its loop. So before such a job is Complete, one more attempt tells all scripts, also
-those of test silos, to run to their ends. Nothing is trained in it. It is left out if all have ended by themselves.
-A quorum of finished scripts is enough.
+A script may still fail after its loop. So before such a job is Complete, one more attempt tells all scripts, to
+run to their ends. Nothing is trained in it, but it may become the closing round. It is left out if all have ended by
+themselves. A quorum of finished scripts is enough. Test silos end last, since they may have to evaluate that round.
 
 A script may send its weights once more after its loop. Such a closing update is never averaged with an ordinary one,
 as from a silo that lags. An attempt with both is repeated with one kind. No round follows a closing one.
 
-A trainer's best weights are an earlier global model, and its closing update names that model's round. A silo that has
+A script's best weights are an earlier global model, and its closing update names that model's round. A silo that has
 missed the best round names another one, and a silo that has lost the weights says so. Neither is averaged with the best
-weights, since nobody would have validated the result.
+weights, since nobody would have validated the result. If no quorum ends with the same model, the job fails.
 
-Weights that a script has chosen in a way of its own may be meant to differ between the silos, so they are always
+Weights that a script passes to `exchange` itself may be meant to differ between the silos, so they are always
 averaged. Their update names its round too, but only for the record: if all name the same, the job's model has that
 round's metrics.
 """
@@ -30,6 +30,11 @@ from umbel.rounds.saved_state import BEST_LOST, CLOSED_WITHOUT, NOT_CLOSED, TOO_
 from umbel.rounds.state import State
 
 NO_NEW_ROUND = "; the loop of a job with spec.continueFrom also has the earlier job's epochs, so raise their number"
+NO_COMMON_MODEL = "too few scripts have ended with the same best model"
+CHOOSE_TOGETHER = (
+    "base early stopping and the best epoch on what `report` returns, or if silos may miss rounds or lose files, set "
+    "spec.model.keep and do not restore the weights"
+)
 
 
 def separate_closing(state: State, attempt: Attempt) -> bool:
@@ -96,8 +101,14 @@ def defer_completion(state: State, end: do.Finish | None) -> do.Finish | None:
     if end is None or end.outcome != job_states.COMPLETE or not state.settings.has_script:
         return end
     state.saved.ending = (end.reason, end.message)
+    state.takes_closing = None  # scripts that lag now leave their loops too
     state.unsaved = True
     return None
+
+
+def ends_test_silos(state: State) -> bool:
+    """Whether the next attempt lets the scripts of test silos end, because no closing round can follow."""
+    return bool(state.saved.ending) and (state.trainers_ended or state.saved.is_closed or state.job.spec.only_evaluates)
 
 
 def have_ended(state: State, attempt: Attempt) -> bool:
@@ -121,17 +132,30 @@ def have_ended(state: State, attempt: Attempt) -> bool:
     return answered == len(counted) or (others_are_too_few and answered >= attempt.quorum)
 
 
+def _lacks_common_model(state: State, attempt: Attempt) -> bool:
+    """Whether the closing round has not come about, although no quorum of scripts has ended with the last model."""
+    is_asked = bool(attempt.closing or state.without_best) and not state.saved.is_closed
+    return is_asked and attempt.ended - len(state.without_best) < attempt.quorum
+
+
 def decide_end(state: State, attempt: Attempt) -> do.Finish | None:
     """Returns how the job ends after an attempt for which `have_ended` holds; None if it still waits."""
     saved = state.saved
     silos = len(attempt.cohort)
+    all_ended = attempt.ended == silos
+    if (saved.ending or all_ended) and _lacks_common_model(state, attempt):
+        message = f"{NO_COMMON_MODEL}, so the job's model is that of round {saved.committed}; {CHOOSE_TOGETHER}"
+        return do.Finish(job_states.FAILED, reasons.SOME_SCRIPTS_ENDED, message)
+    has_ended_test_silos = ends_test_silos(state) or not state.membership.test_silos
+    state.trainers_ended = bool(saved.ending) or all_ended
     if saved.ending:
+        if not has_ended_test_silos:
+            return None
         reason, message = saved.ending
         unfinished = silos - attempt.ended - attempt.accepted
         if unfinished and UNFINISHED not in message:
             message += f"; {unfinished} of {silos} scripts {UNFINISHED}"
         return do.Finish(job_states.COMPLETE, reason, message)
-    all_ended = attempt.ended == silos
     if all_ended or saved.without_best:  # `describe_closing` then explains why the others were too few
         message = f"the scripts have ended after {saved.committed} rounds"
     else:

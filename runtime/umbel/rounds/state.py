@@ -89,6 +89,7 @@ class State:
         self.unmasking = False  # in CLOSING or RELEASING: `Unmask` was returned, and its answer is awaited
         self.required_cohort: frozenset[str] = frozenset()  # see `CohortBound`
         self.takes_closing: bool | None = None  # the kind of update for this round, once scripts have sent both
+        self.trainers_ended = False  # an attempt has let the training silos' scripts end, without a closing round
         self.takes_best_round = 0  # the one that closing updates have to name, once they have named several
         self.without_best: set[str] = set()  # the silos whose closing updates did not have the best weights
         self.leaving: dict[str, Leaving] = {}  # the connected silos that take no further task

@@ -240,7 +240,7 @@ def _open_round(state: State) -> bool:
         state.saved.trainings += 1
     state.unsaved = True
     previous = state.attempt if state.get_stragglers() else None
-    test_silos = state.membership.select_test_silos() if state.saved.ending else {}
+    test_silos = state.membership.select_test_silos() if scripts.ends_test_silos(state) else {}
     state.attempt = new_attempt(
         state.settings,
         round=round,
@@ -357,6 +357,7 @@ def _cancel_training(state: State, attempt: Attempt, *, repeats: bool = False) -
 def _close_attempt(state: State, attempt: Attempt, verdict: Verdict) -> None:
     """Carries out a verdict: asks for the commit, or abandons the attempt and decides whether the job goes on."""
     attempt.closed_at = state.now
+    attempt.is_ending &= not attempt.closing  # a closing round needs no room in rounds.total
     if state.membership.patient:
         state.failed_silos = queued_silos.list_failed(state, attempt)
     attempt.continues = state.settings.buffered and verdict.commit and attempt.round < state.settings.total

@@ -31,8 +31,8 @@ METRIC_WITHHELD = "MetricWithheld"
 REPORT_AFTER_LOOP = "ReportAfterLoop"
 
 NO_CLOSING_ROUND = (
-    "a script has called `report` after its training without a closing round, so those metrics are not published; "
-    "call `script.exchange()` before that `report`"
+    "a script has changed its weights or called `report` after its training, which the job's model and metrics do not "
+    "include; to include them, call `script.exchange()` after the change and before that `report` (FedAvg or FedProx)"
 )
 
 IF_EARLY = "If that round is early, try a lower learning rate, in the silos or in spec.strategy.parameters"

@@ -82,10 +82,11 @@ def rounds(
             peft model, the frozen weights are not sent. A tensor with infinities stays in the silo.
         examples: The number of this silo's training examples. It is the silo's weight in the average.
         keep: What has to survive a restart: objects with ``state_dict``, such as optimizers, and dicts, lists, arrays
-            or random generators that the script changes in place. The default generators are always saved.
+            or random generators that the script changes in place. The default generators are always saved. The job
+            fails if a torch optimizer with state, a scheduler or an Opacus accountant outlasts a round outside it.
         every: The number of items in a round. With steps as items, it is the number of steps.
-        closing: Says that `exchange` is called after the loop. A job that cannot have that closing round then fails
-            before any training, and not after it.
+        closing: Asks for a closing round with whatever weights the script has after the loop. A job that cannot have
+            one then fails before any training, and not after it.
         send_frozen: If False, the parameters of a torch module that have ``requires_grad=False`` at this call stay in
             the silo. Every silo has to load the same values, and must never change them. Buffers are still sent.
 
@@ -201,7 +202,8 @@ def exchange(**metrics: Any) -> bool:
     validate under ``if script.exchange():``. Outside a job, it returns True.
 
     One more call after the loop is a closing round. It makes the job's model the mean of what the scripts have done
-    since, such as loading their best or averaged weights. That needs FedAvg or FedProx.
+    since, such as loading averaged weights. That needs FedAvg or FedProx. A script that only goes back to an earlier
+    global model, such as its best one, gets that round without this call.
 
     Args:
         metrics: Metrics of the training, such as ``loss=0.3``.
@@ -223,7 +225,7 @@ def report(examples: int, /, **metrics: Any) -> dict[str, Any]:
     Every silo gets the same values, so all lower their rate, or stop, in the same round. If the job withholds a value,
     the result is the last one that it has published, or NaN before the first. It is never the silo's own.
 
-    After the loop, call it once after a closing round, as for a test set. There, a new value that cannot be published
+    After the loop, call it once with the final weights, as for a test set. There, a new value that cannot be published
     gives NaN and a notice.
 
     In an evaluation job, this may be the script's only call. The script then loads the models under test itself.

@@ -1,7 +1,8 @@
 """Saves what a script has named in ``keep``, and the default random generators. It looks for nothing else.
 
 A checkpoint is a folder in the silo's state directory, which the script's own process writes. Its pickles have plain
-values and the libraries' own states. They name no class of Umbel's, so that a later release opens them.
+values and the libraries' own states. They name no class of Umbel's, so that a later release opens them. Only the
+validations do, which are nested pickles that a resumed script can do without.
 """
 
 from __future__ import annotations
@@ -24,6 +25,8 @@ import xxhash
 from umbel.common import large_files
 from umbel.script.client_link import ClientLink
 from umbel.script.errors import ScriptError
+from umbel.script.keep_check import KeepCheck
+from umbel.script.messages import Validated
 from umbel.script.tensor_pickles import TensorUnpickler, TensorWriter
 from umbel.sdk.api import ScriptFailed
 
@@ -90,13 +93,19 @@ class KeptObjects:
 
     Of several ranks, the first one saves its objects, and the default generators of each.
 
+    Args:
+        model: The script's torch module, or None.
+
     Attributes:
+        check: Finds what ``keep`` lacks. Only a script's own loop turns it on.
         model_digests: Of each global model that the script's loop has loaded, by round. Checkpoints have them too.
     """
 
-    def __init__(self, keep: Sequence[Any]) -> None:
+    def __init__(self, keep: Sequence[Any], model: Any = None) -> None:
         self._keep = list(keep)
+        self.check = KeepCheck(self._keep, model)
         self.model_digests: dict[int, bytes] = {}
+        self._validations: dict[bytes, bytes] = {}  # pickled, by the digest of the validated model
         # A checkpoint stores these, and is refused if they differ. So the classes that trainers keep cannot be renamed.
         self._type_names = [type(kept).__name__ for kept in self._keep]
         self._accesses = [_make_state_access(kept) for kept in self._keep]
@@ -107,11 +116,19 @@ class KeptObjects:
         self._containers = [index for index, kept in enumerate(self._keep) if isinstance(kept, dict | list)]
         others = [index for index in range(len(self._keep)) if index not in self._containers]
         self._order = self._containers + sorted(others, key=lambda index: _copies_in_place(self._keep[index]))
-        tensors = TensorWriter()
-        self._pickle_states(tensors)  # to fail before the first round if that is impossible
-        # Before the training, an optimizer or a scheduler has no arrays yet, and a copy such as an EMA has.
-        self.may_hold_weights = tensors.has_arrays
+        self._pickle_states(TensorWriter())  # to fail before the first round if that is impossible
         self._last_tensors: tuple[Path, str] | None = None  # the file that was written last, and its digest
+
+    def note_validation(self, digest: bytes, validated: Validated) -> None:
+        self._validations[digest] = pickle.dumps(validated)
+
+    def find_validation(self, digest: bytes) -> Validated | None:
+        """Returns what the script has reported for the global model with this digest, also before a restart."""
+        try:
+            validated: Validated = pickle.loads(self._validations[digest])  # noqa: S301
+        except (KeyError, AttributeError, ImportError, TypeError):  # another release may have other classes
+            return None
+        return validated
 
     def _pickle_states(self, tensors: TensorWriter) -> bytes:
         states = [self._accesses[index].get() for index in self._order]
@@ -133,13 +150,19 @@ class KeptObjects:
         """
         tensors = TensorWriter()
         pickles = self._pickle_states(tensors)
+        undecided = {}
+        for role, own in self.check.list_undecided().items():
+            with contextlib.suppress(Exception):  # the script has not asked for this state, so it must not fail for it
+                undecided[role] = tensors.dumps([own.state_dict()])
         generators = client.gather(default_generator_states())
         saved = {
             "position": tuple(position),
             "kinds": self._type_names,
             "pickles": pickles,
+            "undecided": undecided,
             "by_rank": generators,
             "model_digests": self.model_digests,
+            "validations": self._validations,
         }
 
         def save() -> None:
@@ -174,25 +197,44 @@ class KeptObjects:
 
     def restore_containers(self, folder: Path, client: ClientLink) -> LoopPosition:
         """Fills the dicts and lists, which the script may read on its way to the position of the checkpoint."""
-        saved = self._read(folder)
-        self._restore_objects(self._containers, saved, folder, client)
+        saved = _read(folder)
+        earlier, _ = self._split_added(saved)
+        earlier._restore_objects(earlier._containers, saved, folder, client)  # noqa: SLF001
         return LoopPosition(*saved["position"])
 
     def restore(self, folder: Path, client: ClientLink) -> None:
-        saved = self._read(folder)
-        self._restore_objects(self._order, saved, folder, client)
+        saved = _read(folder)
+        earlier, added = self._split_added(saved)
+        earlier._restore_objects(earlier._order, saved, folder, client)  # noqa: SLF001
+        for kept in added:
+            if pickled := saved.get("undecided", {}).get(self.check.describe_role(kept)):
+                with (folder / TENSORS).open("rb") as file:
+                    gpu = client.device if client.ranks > 1 else None
+                    kept.load_state_dict(TensorUnpickler(pickled, file, gpu).load())
         self.model_digests = saved.get("model_digests", {})  # 0.7.0 has none
+        self._validations = saved.get("validations", {})
         by_rank = saved.get("by_rank") or [saved["generators"]]  # 0.4.0 has those of rank 0
         restore_default_generators(by_rank[client.rank % len(by_rank)])  # the silo may have got more ranks
 
-    def _read(self, folder: Path) -> Any:
-        with (folder / KEPT).open("rb") as file:
-            saved = pickle.load(file)  # noqa: S301
-        if saved["kinds"] != self._type_names:
+    def _split_added(self, saved: Any) -> tuple[KeptObjects, list[Any]]:
+        """Returns the objects that ``keep`` had at the checkpoint, and those that a corrected script has added."""
+        if saved["kinds"] == self._type_names:
+            return self, []
+        earlier: list[Any] = []
+        added: list[Any] = []
+        missing = list(saved["kinds"])
+        for kept in self._keep:
+            is_new = self.check.describe_role(kept) in saved.get("undecided", {})
+            if missing[:1] == [type(kept).__name__] and not is_new:
+                del missing[0]
+                earlier.append(kept)
+            else:
+                added.append(kept)
+        if missing or not all(hasattr(kept, "load_state_dict") for kept in added):
             raise ScriptError(
                 f"`keep` had {saved['kinds']} before the restart, and now has {self._type_names}; undo this change"
             )
-        return saved
+        return KeptObjects(earlier), added
 
     def _restore_objects(self, indices: Sequence[int], saved: Any, folder: Path, client: ClientLink) -> None:
         states = saved.get("states")  # release 0.4.0 stored them here, with their tensors
@@ -207,6 +249,11 @@ class KeptObjects:
         # They are set in the order of ``keep``, and not in that of the pickle.
         for index in sorted(indices):
             self._accesses[index].set(states[index])
+
+
+def _read(folder: Path) -> Any:
+    with (folder / KEPT).open("rb") as file:
+        return pickle.load(file)  # noqa: S301
 
 
 def _write_tensors(tensors: TensorWriter, path: Path) -> str:

@@ -10,10 +10,11 @@ import itertools
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, TypeVar
 
-from umbel.script.errors import ScriptError
-from umbel.script.loop_run import SECOND_LOOP, LoopRun, weights_of
+from umbel.common.contracts import failure_codes
+from umbel.script.loop_run import LoopRun, weights_of
 from umbel.script.messages import Nothing
 from umbel.script.run import Epoch
+from umbel.sdk.api import WrongResult
 from umbel.sdk.loaders import length_of
 
 T = TypeVar("T")
@@ -26,7 +27,7 @@ class EvaluatingRun(LoopRun):
 
     def rounds(self, items: Iterable[T], model: Any, examples: int, keep: Sequence[Any], every: int) -> Iterator[T]:
         if self.started:
-            raise ScriptError(SECOND_LOOP)
+            raise WrongResult(failure_codes.SECOND_LOOP)
         self._start(weights_of(model, send_frozen=self.send_frozen), examples)
         client = self._client
         length = length_of(items)
@@ -61,12 +62,12 @@ class EvaluatingRun(LoopRun):
     def exchange(self, metrics: Mapping[str, Any]) -> bool:
         if self._has_left_loop():
             self._close_as_test_silo()
+            self._take_closing_model()
         else:
             self._require_loop("exchange")
-        self._epoch = Epoch.EXCHANGED
-        self._model.load()
+            self._epoch = Epoch.EXCHANGED
+            self._model.load()
         return True
 
-    def end(self) -> None:
-        self.send_closing_answer()
-        self._client.send(Nothing(ended=True))
+    def _check_frozen_at_break(self) -> None:
+        """A test silo sends no weights."""

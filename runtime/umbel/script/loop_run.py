@@ -22,26 +22,21 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMappin
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
+from umbel.common.contracts import failure_codes
 from umbel.privacy import opacus
 from umbel.script.checkpoint import KeptObjects, LoopPosition, NotSaved, new_folder
 from umbel.script.client_link import ClientLink
+from umbel.script.ending import EndingRun
 from umbel.script.errors import ScriptError
 from umbel.script.messages import Checkpoint, Trained
-from umbel.script.run import Epoch, ScriptRound, ScriptRun, Stage, Work
+from umbel.script.run import Epoch, ScriptRound, Stage, Work
 from umbel.script.weights import TreeWeights, Weights
+from umbel.sdk.api import WrongResult
 from umbel.sdk.loaders import length_of
 
 T = TypeVar("T")
 
-SECOND_LOOP = (
-    "`rounds` is called a second time; put all phases of the training into one loop. For cross-validation, make the "
-    "fold an argument, and run one job per fold: umbel compare --sweep app.config.fold=0,1,2"
-)
-LOW_CAP = "the script needs {0} rounds{1} unless it stops early, but spec.rounds.total is {2}; set it to {0}"
-FEWER_ITEMS = (
-    "`rounds` has fewer items than when its checkpoint was saved, so epochs would be skipped; loop over all epochs, "
-    "including those of the job in spec.continueFrom, and let Umbel handle resuming"
-)
+LOW_CAP = "the script needs {0} rounds unless it stops early, but spec.rounds.total is {1}; set it to {0}"
 SECOND_EXCHANGE = (
     "`exchange` is called twice for one item of `rounds`; call it once, and if the second call follows a `break`, "
     "pass closing=True to `rounds`"
@@ -59,7 +54,7 @@ class PendingRestore(NamedTuple):
     in_steps: bool
 
 
-class LoopRun(ScriptRun):
+class LoopRun(EndingRun):
     """The `ScriptRun` of `umbel.script.rounds`."""
 
     def __init__(self, client: ClientLink) -> None:
@@ -73,9 +68,9 @@ class LoopRun(ScriptRun):
 
     def rounds(self, items: Iterable[T], model: Any, examples: int, keep: Sequence[Any], every: int) -> Iterator[T]:
         if self.started:
-            raise ScriptError(SECOND_LOOP)
+            raise WrongResult(failure_codes.SECOND_LOOP)
         weights = weights_of(model, send_frozen=self.send_frozen)
-        self._kept = KeptObjects(keep)
+        self._kept = KeptObjects(keep, weights.model)
         weights.check_optimizers(keep)
         self._start(weights, examples)
         self._length = length_of(items) or math.inf
@@ -83,7 +78,7 @@ class LoopRun(ScriptRun):
         numbered = enumerate(items)
         if self._client.task.saved:
             self._resume(self._client.task.saved, numbered)
-        with self._in_loop():
+        with self._in_loop(), self._kept.check.watching():
             if not self._closed_before_restart:
                 yield from self._run_items(numbered, every)
 
@@ -96,6 +91,7 @@ class LoopRun(ScriptRun):
                 self._round = self._begin_round()
                 if self._round is None:
                     return
+                self._kept.check.begin_round()
                 self._last_of_round = int(min(index + every, self._length)) - 1
                 if self._top_checkpoint:
                     self._offer_top(self._top_checkpoint)
@@ -146,6 +142,7 @@ class LoopRun(ScriptRun):
 
     def exchange(self, metrics: Mapping[str, Any]) -> bool:
         if self._has_left_loop():
+            self._restore_if_pending()
             self._run_closing_round(self._check_metrics("exchange", metrics))
             return True
         self._require_loop("exchange")
@@ -177,17 +174,14 @@ class LoopRun(ScriptRun):
         if math.isinf(self._length) or self._client.task.kind == "finish":
             return
         needed = math.ceil(self._length / every)
-        closing = ""
-        if self.closes_by:
-            needed += 1
-            closing = " with its closing round"
         cap = self._client.task.rounds
         if 0 < cap < needed:
-            self._client.remark("low cap", LOW_CAP.format(needed, closing, cap))
+            self._client.remark("low cap", LOW_CAP.format(needed, cap))
 
     # ---- checkpoints
 
     def _prepare_checkpoint(self, current: ScriptRound, *, paused: bool) -> tuple[Checkpoint, Callable[[], None]]:
+        self._kept.check.raise_if_failed()
         position = LoopPosition(self._item, self._last_of_round, paused, self._stage is Stage.CLOSED, self._length)
         folder = new_folder(self._client.checkpoints)
         # Without a further round, a resumed loop would be empty, and the code after it would lack its variables.
@@ -195,11 +189,14 @@ class LoopRun(ScriptRun):
         # If the exchange comes after the body's end, nothing of this round is left. One checkpoint then serves for both
         # the update and the top of the next round.
         at_top = self._body_has_ended and has_next_round and not position.closing
+        at_top = at_top and not self._kept.check.needs_repeated_round()
         self._top_checkpoint = folder if at_top else None
         return Checkpoint(folder, at_top=at_top), self._kept.saver(position, self._client, folder)
 
     def _save_top(self) -> None:
         """Saves the state between two rounds. That is before the next item is taken, which may draw random numbers."""
+        if self._kept.check.needs_repeated_round():
+            return
         # The silo removes unknown folders between two tasks, so wait for the next training before writing one.
         if self._last_of_round + 1 < self._length and self._await_training() and self._client.task.wants_top:
             position = LoopPosition(self._item, self._last_of_round, length=self._length)
@@ -213,11 +210,12 @@ class LoopRun(ScriptRun):
         checkpoint = saved.folder
         position = self._kept.restore_containers(checkpoint, self._client)
         if self._length < position.length:
-            raise ScriptError(FEWER_ITEMS)
+            raise WrongResult(failure_codes.EPOCHS_SKIPPED)
         self._notice("resumed")
         if position.closing:
             self._closed_before_restart = True
             self._kept.restore(checkpoint, self._client)
+            self._model.load()  # for the code after the loop, which runs again
             return
         self._last_of_round = position.last
         next_item = position.item + 1 if saved.at_top else position.item
@@ -229,15 +227,22 @@ class LoopRun(ScriptRun):
             # The item's round is committed, so the script only passes through it, and nothing is sent.
             self._pending_restore = PendingRestore(checkpoint, position.paused)
             self._round = ScriptRound(Work.SKIPPED)
+            self._kept.check.begin_round()
 
     def _end_round(self, current: ScriptRound, metrics: Mapping[str, float]) -> None:
         self._restore_if_pending()
         super()._end_round(current, metrics)
         self._kept.model_digests[self._loaded_round] = self._model.loaded_digest
 
+    def _find_round(self, digest: bytes) -> int:
+        return max((number for number, known in self._kept.model_digests.items() if known == digest), default=0)
+
     def _describe_closing(self, trained: Trained) -> Trained:
-        round_by_digest = {digest: number for number, digest in self._kept.model_digests.items()}
-        return trained._replace(restored_round=round_by_digest.get(self._model.weights.digest(), 0))
+        restored = self._find_round(self._model.weights.digest())
+        # Weights that the script passes to `exchange` itself may be meant to differ between the silos.
+        return (
+            trained._replace(best_round=restored) if self._closes_unasked else trained._replace(restored_round=restored)
+        )
 
     def _restore_if_pending(self) -> None:
         if self._pending_restore:

@@ -58,6 +58,9 @@ class ScriptTask:
         watched: The strategy changes the gradients, or counts the optimizer's steps.
         needs_steps: It cannot use an update for which the optimizer has made no step.
         plain_mean: The next model is the mean of the weights that the silos send, as a closing round needs.
+        may_close: A ``finish`` task takes a closing update.
+        has_masks: The job has secure aggregation.
+        keeps_best: The job has spec.model.keep.
         wants_top: The client has a use for `TopReached`.
         local_parameters: spec.model.localParameters.
         starts_from_file: The initial model is a checkpoint, and not from a run of the script on the sample.
@@ -81,6 +84,9 @@ class ScriptTask:
     watched: bool = False
     needs_steps: bool = False
     plain_mean: bool = False
+    may_close: bool = False
+    has_masks: bool = False
+    keeps_best: bool = False
     wants_top: bool = False
     local_parameters: Sequence[str] = ()
     starts_from_file: bool = False
@@ -194,7 +200,7 @@ class Nothing(NamedTuple):
 
     Attributes:
         ended: Nor for any later task.
-        late_report: It has called `report` after its loop, without a closing round.
+        late_report: It has changed the weights or called `report` after its loop, without a closing round.
     """
 
     ended: bool = False

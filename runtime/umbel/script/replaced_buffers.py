@@ -1,42 +1,77 @@
-"""Gives a notice if round 1 replaces a buffer, such as a feature mean, with another value from the sample."""
+"""Finds constants that a script has computed from its data, such as a feature mean, and that round 1 replaces.
+
+The job's initial model comes from the sample. Replacing a tensor that the training changes is only an initialization.
+But one that the training leaves alone would keep the sample's values for good.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 import numpy as np
 
-from umbel.script.client_link import ClientLink
+from umbel.common.contracts import failure_codes
 from umbel.script.weights import Named, Weights
+from umbel.sdk.api import WrongResult
 
 TOLERANCE = 1e-4  # relative; constants such as a table of sines differ slightly between machines
 BLOCK = 1 << 16  # values that are compared at once
 MAX_NAMES = 3
-REPLACED = (
-    "round 1 has replaced this silo's {} with other values from spec.app.sample; if the script computes such a buffer "
-    "from its data, take the values from spec.prepare or from constants, or keep each silo's own by naming the buffer "
-    "in spec.model.localParameters (not under DP-SGD)"
-)
 
 
-def check_buffers(arrays: Named, weights: Weights, client: ClientLink) -> Named:
-    """Yields the arrays of the initial model, and compares each buffer just before it is overwritten."""
-    buffers = weights.find_plain_buffers()
-    replaced = []
-    for name, received in arrays:
-        if name in buffers and name not in weights.own_names:
-            ((_, own),) = weights.get([name])
-            if _differ(own, received):
-                replaced.append(name)
-        yield name, received
-    if replaced:
-        names = ", ".join(map(repr, replaced[:MAX_NAMES]))
-        if len(replaced) > MAX_NAMES:
-            names += f" and {len(replaced) - MAX_NAMES} more"
-        client.remark("replaced buffers", REPLACED.format(names))
+class ReplacedTensors:
+    """The tensors whose values the initial model has replaced, until the training shows which are constants."""
+
+    def __init__(self, weights: Weights) -> None:
+        self._weights = weights
+        self._buffers: list[str] = []
+        self._others: list[str] = []  # frozen parameters, or the arrays of a dict
+        self._digests: dict[str, bytes] = {}
+
+    def compare(self, arrays: Named) -> Named:
+        """Yields the arrays of the initial model, and compares each just before it is overwritten."""
+        weights = self._weights
+        buffers = weights.find_plain_buffers()
+        others = weights.find_possible_constants()
+        for name, received in arrays:
+            is_compared = name in buffers or (others and name not in weights.description.buffers)
+            if is_compared and name not in weights.own_names and _differ(dict(weights.get([name]))[name], received):
+                if name in buffers:
+                    self._buffers.append(name)
+                elif name in others:
+                    self._others.append(name)
+                else:  # a trainable weight differs, so the script's random draws are not the sample's
+                    others, self._others = (), []
+            yield name, received
+
+    def note_loaded(self) -> None:
+        self._digests = {name: self._weights.digest([name]) for name in (*self._buffers, *self._others)}
+
+    def check(self, round_: int, has_trained: Callable[[], bool]) -> None:
+        """Call it before an update is sent.
+
+        Raises:
+            WrongResult: The training has left a replaced constant as it is.
+        """
+        constants = [name for name in self._buffers if self._is_unchanged(name)]
+        self._buffers = []
+        # Other tensors may be random draws. That shows if one of them is trained, which may take a second step.
+        if round_ > 1:
+            if self._others and all(map(self._is_unchanged, self._others)) and has_trained():
+                constants += self._others
+            self._others = []
+        if constants:
+            more = f" and {len(constants) - MAX_NAMES} more" if len(constants) > MAX_NAMES else ""
+            raise WrongResult(failure_codes.CONSTANT_REPLACED, ", ".join(map(repr, constants[:MAX_NAMES])) + more)
+
+    def _is_unchanged(self, name: str) -> bool:
+        return self._weights.digest([name]) == self._digests[name]
 
 
 def _differ(own: Any, received: Any) -> bool:
+    if np.array_equal(own, received):
+        return False
     for start in range(0, own.size, BLOCK):
         before = own.flat[start : start + BLOCK].astype(np.float64)
         after = received.flat[start : start + BLOCK].astype(own.dtype).astype(np.float64)

@@ -19,14 +19,9 @@ SMALL_BYTES = 4096  # a smaller array of NumPy stays in the pickle
 
 
 class TensorWriter:
-    """The tensors of several pickles. They must not change between `dumps` and `contents`.
-
-    Attributes:
-        has_arrays: The pickled values hold a tensor or an array, even one that stays in the pickle.
-    """
+    """The tensors of several pickles. They must not change between `dumps` and `contents`."""
 
     def __init__(self) -> None:
-        self.has_arrays = False
         self._tensors: list[Any] = []
         self._references: dict[int, dict[str, Any]] = {}  # by the tensor's id
         self._length = 0
@@ -41,8 +36,6 @@ class TensorWriter:
 
     def register(self, value: Any) -> dict[str, Any] | None:
         """Reserves room in the file for a tensor, and returns its reference. Returns None for anything else."""
-        if not self.has_arrays and hasattr(type(value), "__dlpack__"):  # which the arrays of every framework have
-            self.has_arrays = getattr(value, "ndim", 0) > 0
         if id(value) in self._references:
             return self._references[id(value)]
         if _is_large_array(value):

@@ -117,6 +117,10 @@ class Weights(ABC):
         """Returns the names of the buffers, except for the running statistics of normalization layers."""
         return ()
 
+    def find_possible_constants(self) -> Collection[str]:
+        """Returns the names of the other tensors that are sent, and that the training may never change."""
+        return self.description.sent_frozen
+
     def check_optimizers(self, objects: Iterable[Any]) -> None:  # noqa: B027  # only torch's can be read
         """Checks that the optimizers among these objects train only tensors of the model.
 
@@ -141,6 +145,9 @@ class TreeWeights(Weights):
         self._tree = tree
         shapes = {name: np.shape(leaf) for name, leaf in self._flatten().items()}
         self.description = ModelDescription(shapes, [[name] for name in shapes])
+
+    def find_possible_constants(self) -> Collection[str]:
+        return self.description.shapes
 
     def _flatten(self) -> dict[str, Any]:
         """Returns the leaves by their paths, such as "dense.kernel"."""

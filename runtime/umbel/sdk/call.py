@@ -46,6 +46,9 @@ class ScriptJob(Protocol):
     @property
     def starts_from_file(self) -> bool: ...
 
+    @property
+    def has_masks(self) -> bool: ...
+
 
 @dataclass(eq=False, slots=True)
 class Call:

@@ -77,7 +77,7 @@ class MaskedRounds:
                 if self._pending_open is not None and not action.evaluation:
                     opened = self._pending_open
                     self._pending_open = None
-                    self._begin_update_sum(opened)
+                    self._begin_update_sum(opened, ending=action.ending)
             case do.Abandon():
                 self._end_sums()
             case do.Unmask():
@@ -96,7 +96,7 @@ class MaskedRounds:
             subject=self._model_digest,
         )
 
-    def _begin_update_sum(self, opened: do.OpenRound) -> None:
+    def _begin_update_sum(self, opened: do.OpenRound, *, ending: bool) -> None:
         model = self._global_model
         engine = self._coordinator.engine
         strategy = model.strategy
@@ -104,7 +104,7 @@ class MaskedRounds:
         context = self._make_context(pb.SumContext.UPDATES, opened.round, opened.attempt, opened.cohort)
         algorithm = self._job.spec.strategy.name if isinstance(strategy, Algorithm) else ""
         context.layout = update_words.layout_digest(algorithm, model.query)
-        context.rounds = engine.total
+        context.rounds = opened.round - 1 if ending else engine.total  # as in the tasks
         context.planned_steps = opened.planned_steps
         context.parameters.update(strategy.parameters)
         if strategy.summed:

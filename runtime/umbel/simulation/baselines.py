@@ -91,10 +91,13 @@ class Baseline(ABC):
             self._evaluate(record)
             self._validated.clear()  # it must not stand in for a later validation that a script leaves out
             yield record
-        while self.version < total:
+        # A script gets one more attempt, in which it ends or has its closing round.
+        while self.version < total + bool(self.plan.job.spec.app.script and total):
             record = RoundRecord(self.version + 1, attempt=1, started=self.now, outcome="Committed", mark=self.now)
             trainers = self._train(record.round)
             if not trainers and self.trained_by:
+                if self.version == total:
+                    break
                 self.end = do.Finish(job_states.COMPLETE, SCRIPTS_ENDED, message="")
                 return
             self.version = record.round

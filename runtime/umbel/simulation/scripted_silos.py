@@ -33,7 +33,9 @@ class ScriptedSilos(OneByOne):
     def __init__(self, app: ScriptClient, plan: SimulationPlan, job: JoinedJob) -> None:
         app.started_by = StartedBy.SIMULATION
         app.simulated_silos = [silo.name for silo in plan.job.spec.silos]
-        super().__init__(app, plan, job)
+        app.keeps_best = plan.job.spec.model.keep is not None
+        has_masks = plan.job.spec.privacy.secure_aggregation is not None and not plan.baseline
+        super().__init__(app, plan, replace(job, has_masks=has_masks))
         self._own: dict[str, Mapping[str, float]] = {}  # the last value of each metric, by silo
         self._test_folder: Path | None = None  # see `as_test_silos`
 

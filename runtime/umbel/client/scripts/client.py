@@ -96,6 +96,7 @@ class ScriptClient(Client):
     shared: SharedModel | None = None  # where a real silo has the parameters of each call
     restarts = False  # for a trial: the script is started again after each training, and at the top of each round
     only_tests = False  # for a comparison: it validates trained models, and ignores the checkpoints in their states
+    keeps_best = False  # the job has spec.model.keep
     stored: Collection[str] = ()  # the tensors of a stopped simulation's model, which travel even if they are frozen
     reported: Validated | None = None  # on the sample, by a script that calls only `report`
     imported: Sequence[str] = ()  # the files of the modules that the script of `initial` has imported
@@ -246,9 +247,10 @@ class ScriptClient(Client):
         task = replace(task, strategy=ctx.strategy, parameters=dict(ctx.strategy_parameters))
         task = replace(task, needs_steps=strategies.has(ctx.strategy, Trait.STEP_COUNTS))
         if 0 < ctx.rounds < ctx.round or ctx.role == "Evaluate":  # the attempt after the last round
-            task = ScriptTask("finish")
-            ctx = changed(ctx, round=ctx.round - 1)
-        trained = self._ask(replace(task, plain_rate=additions.plain_rate), parameters, ctx)
+            task = ScriptTask("finish", may_close=ctx.role != "Evaluate" and not call_of(ctx).closing_round)
+            trained = self._ask(task, parameters, changed(ctx, round=ctx.round - 1))
+        else:
+            trained = self._ask(replace(task, plain_rate=additions.plain_rate), parameters, ctx)
         if isinstance(trained, Nothing) and trained.late_report:
             raise DoneAfterLateReport("the script has ended")
         if not isinstance(trained, Trained):
@@ -365,7 +367,8 @@ class ScriptClient(Client):
         task = replace(task, round=ctx.round, rounds=ctx.rounds, saved=saved, digest=digest_of(parameters.items()))
         task = replace(task, plain_mean=task.plain_mean or _is_plain_mean(ctx), wants_top=self._wants_top(ctx))
         task = replace(task, metrics=list(_get_job(ctx).ranges), published=dict(call_of(ctx).published))
-        task = replace(task, closing_round=call_of(ctx).closing_round)
+        task = replace(task, closing_round=call_of(ctx).closing_round, keeps_best=self.keeps_best)
+        task = replace(task, has_masks=_get_job(ctx).has_masks)
         task = replace(
             task, local_parameters=_get_job(ctx).local_parameters, starts_from_file=_get_job(ctx).starts_from_file
         )

@@ -199,7 +199,7 @@ class ScriptProcess:
 def _is_valid_answer(answer: Answer, task: ScriptTask) -> bool:
     if isinstance(answer, Nothing):
         return answer.ended or task.kind in ("initial", "evaluate")
-    return isinstance(answer, Trained if task.kind == "train" else Validated)
+    return isinstance(answer, Trained if task.kind == "train" or task.may_close else Validated)
 
 
 @contextlib.contextmanager

@@ -21,6 +21,7 @@ from umbel.client.reporting.notices import Notices
 from umbel.client.reporting.time_totals import Timekeeper
 from umbel.client.storage.tensor_files import remove_unfinished
 from umbel.common.contracts.failure_report import Failure
+from umbel.common.contracts.protocol_features import SECURE_AGGREGATION
 from umbel.privacy.noise import Noise
 from umbel.sdk.data_names import ranks
 from umbel.sizing.silo import check_silo, silo_needs
@@ -111,7 +112,7 @@ class UserCode:
         """Joins a job. Raises LayoutError if the server's layouts do not match, and SiloTooSmall."""
         if not self._imported:
             await self.begin()
-        job = replace(messages.job(welcome), noise=noise)
+        job = replace(messages.job(welcome), noise=noise, has_masks=SECURE_AGGREGATION in welcome.features)
         remove_unfinished(self._state)  # or it would count as used space
         needs = silo_needs(
             job.query, client_side_logic=bool(job.algorithm), codec=job.codec, model_differences=job.model_differences

@@ -84,6 +84,69 @@ METRIC_LOGGED_TOO_LATE: Final = _define(
 
 # ---- scripts
 
+BEST_WEIGHTS_DROPPED: Final = _define(
+    "BestWeightsDropped",
+    "the script has ended with an earlier global model, but the job's model is the last one, since a closing round "
+    "needs FedAvg or FedProx, with serverLearningRate 1 and without TopK or Int4",
+    "set spec.model.keep in the next job, so that the server keeps the best model",
+)
+CLOSING_ROUND_UNSUPPORTED: Final = _define(
+    "ClosingRoundUnsupported",
+    "the script or its trainer asks for a closing round, which needs FedAvg or FedProx, with serverLearningRate 1 and "
+    "without TopK or Int4",
+    "remove that call of `exchange` or that setting of the trainer, and set spec.model.keep to get the best model",
+)
+STATE_NOT_KEPT: Final = _define(
+    "StateNotKept",
+    "an optimizer, a scheduler or an Opacus accountant lasts from round to round, but is not in `keep`, so a restart "
+    "would reset it",
+    "create them before the loop, and pass them all to `rounds`, as in keep=[optimizer, scheduler, engine.accountant]",
+)
+CONSTANT_REPLACED: Final = _define(
+    "ConstantReplaced",
+    "the model has a constant, such as a feature mean, that the script makes differently from a silo's data than from "
+    "spec.app.sample, so the sample's values would replace the silo's",
+    "compute it with spec.prepare, or keep each silo's own by naming it in spec.model.localParameters; if it is "
+    "random, set a seed just before it is drawn",
+)
+REPORT_BEFORE_EXCHANGE: Final = _define(
+    "ReportBeforeExchange",
+    "`report` comes before the round's `exchange`, so it measures the silo's local model",
+    "validate after the exchange, under `if script.exchange():`",
+)
+OTHER_WEIGHTS_VALIDATED: Final = _define(
+    "OtherWeightsValidated",
+    "the weights have changed between the exchange and the validation's end, so the metrics are not the global model's",
+    "validate in evaluation mode, as after model.eval(), and change or swap the weights only after that",
+)
+SECOND_LOOP: Final = _define(
+    "SecondLoop",
+    "`rounds` is called a second time",
+    "put all phases of the training into one loop; for cross-validation, make the fold an argument, and run one job "
+    "per fold: umbel compare --sweep app.config.fold=0,1,2",
+)
+EPOCHS_SKIPPED: Final = _define(
+    "EpochsSkipped",
+    "`rounds` has fewer items than when its checkpoint was saved, so epochs would be skipped",
+    "loop over all epochs, including those of the job in spec.continueFrom, and let Umbel handle resuming",
+)
+EPOCHS_REPEATED: Final = _define(
+    "EpochsRepeated",
+    "auto_find_batch_size has restarted the training after a round was sent, so a silo would repeat its epochs",
+    "set a per_device_train_batch_size that fits",
+)
+MONITORED_NOT_POOLED: Final = _define(
+    "MonitoredMetricNotPooled",
+    "the trainer monitors a metric that a Keras callback sets too late to be pooled, so the silos would make different "
+    "decisions",
+    "compute it with umbel.keras.ComputeMetrics",
+)
+MONITORED_WITHHELD: Final = _define(
+    "MonitoredMetricWithheld",
+    "the trainer monitors a metric that the job has withheld, so it would stop, schedule or choose by NaN",
+    "monitor a metric whose held-out examples reach spec.privacy.minCohort and minExamples",
+)
+
 # ---- the length of a script
 
 # ---- frameworks

@@ -10,8 +10,7 @@ from pathlib import Path
 from umbel.client.scripts.client import ScriptClient
 from umbel.common.contracts.gain_baselines import BEST_ALONE, BaselineMetrics, MetricExtremes
 from umbel.core.evaluation_sums import describe_evaluation
-from umbel.core.task_batch import FailedCall, JoinedJob, TaskBatch
-from umbel.rounds.reasons import ALL_ROUNDS_COMMITTED
+from umbel.core.task_batch import FailedCall, JoinedJob
 from umbel.runner.planning.first_steps import BriefClients
 from umbel.sdk.api import Client
 from umbel.sdk.many import ManyClients
@@ -168,27 +167,7 @@ def train_alone(
                     training.of_trained.append(evaluation)
             if record.round == last_round:
                 break
-        if isinstance(app, ScriptClient) and baseline.end and baseline.end.reason == ALL_ROUNDS_COMMITTED:
-            _finish_script(baseline)
     return training
-
-
-def _finish_script(baseline: LocalBaseline) -> None:
-    """A script that has reached rounds.total still waits in its loop. As in a job, an attempt after the last round
-    lets it run to its end, and the trial fails if that code does."""
-    silos = baseline.trainers()
-    model = baseline.start_of(silos)
-    last = baseline.version
-    attempt = TaskBatch(
-        model=model,
-        version=last,
-        round=last + 1,
-        silos=silos,
-        shares=[1.0],
-        parameters=baseline.parameters,
-        states=baseline.states(silos),
-    )
-    list(baseline.clients.train_each([attempt]))
 
 
 def say(text: str) -> None:

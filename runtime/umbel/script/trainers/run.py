@@ -25,7 +25,7 @@ trainer makes the same steps again, only to bring its optimizer and schedulers b
 sent, and its callbacks then see the pooled metrics as before.
 
 All rounds lie within `fitting`. After it, two things may follow. If the trainer or the script has changed the weights,
-as by loading the best ones, a closing round sends them: one more exchange, without steps, which leads to EXCHANGED.
+as by loading the best ones, a closing round sends them, which leads to EXCHANGED; see `umbel.script.ending`.
 And a run that is left in EXCHANGED may get its metrics from a `FinalValidation`.
 """
 
@@ -38,24 +38,24 @@ from enum import Enum, auto
 from pathlib import Path
 from typing import Any
 
+from umbel.common.contracts import failure_codes
 from umbel.common.contracts.closing_round import LOST_BEST
 from umbel.script.checkpoint import KeptObjects, LoopPosition, new_folder, writing
 from umbel.script.client_link import ClientLink
+from umbel.script.ending import EndingRun, FinalWeights
 from umbel.script.errors import ScriptError
 from umbel.script.messages import Checkpoint, Nothing, Trained
-from umbel.script.run import Epoch, ScriptRound, ScriptRun, Stage, Work
+from umbel.script.run import Epoch, ScriptRound, Stage, Work
 from umbel.script.trainers.best_weights import BestWeights
 from umbel.script.trainers.examples import count_silo_examples
 from umbel.script.trainers.final_validation import FinalValidation
 from umbel.script.trainers.logged_metrics import NO_METRICS, LoggedMetrics
 from umbel.script.weights import Weights
+from umbel.sdk.api import WrongResult
 
 TRAINER = "trainer"  # the trainer's own checkpoint, in ours
 CLOSED = "the trainer's best or averaged weights have already used the job's only closing round; remove this `exchange`"
-NO_CLOSING = (
-    "the trainer has changed the weights at its end, and the job's model lacks that change, because its strategy is "
-    "not a plain mean; set spec.model.keep to get the best model"
-)
+OTHER_WEIGHTS = "the trainer validates other weights than the global model's, such as an EMA, so no metrics are sent"
 BEST_NOT_KEPT = (
     "the trainer's best checkpoint could not be copied to the state volume, so it is lost if the working directory "
     "is; increase state.size in the site file"
@@ -81,13 +81,14 @@ class RunState(Enum):
     REPORTED = auto()  # its validation was sent or declined
 
 
-class TrainerRun(ScriptRun):
+class TrainerRun(EndingRun):
     """The `ScriptRun` of `umbel.script.attach`, whose arguments it holds.
 
     Attributes:
         resumed: The checkpoint that the trainer has to resume from after a restart. None once its round has begun.
         has_exchanged: A round has ended since the script was started.
         is_capped: The run has been CAPPED, so the trainer has to stop. It stays True in the states that follow.
+        monitored: The keys of the metrics on which the trainer bases decisions.
         without_validation: The notice for a round that the job would evaluate, if the trainer never validates.
     """
 
@@ -110,6 +111,7 @@ class TrainerRun(ScriptRun):
         self.has_exchanged = False
         self.is_capped = False
         self.without_validation = ""
+        self.monitored: Sequence[str] = ()
         self.best = BestWeights()
         self.metrics = LoggedMetrics(client)
         self.final_validation = FinalValidation(self, client)
@@ -205,7 +207,8 @@ class TrainerRun(ScriptRun):
         self._kept = KeptObjects([*self._keep, *keep])
         weights.check_optimizers(self._keep)
         self._start(weights, examples, has_trainer=True)
-        self.metrics.check_monitored(monitored)
+        self.monitored = list(monitored)
+        self.metrics.check_monitored(self.monitored)
 
     # ---- a round
 
@@ -336,7 +339,20 @@ class TrainerRun(ScriptRun):
         Call it at a validation's first batch. A callback may have swapped in its average for just that time.
         """
         if self.state is RunState.EXCHANGED and self._model.has_changed():
-            self._withhold("other weights")
+            self._refuse_other_weights()
+
+    def _refuse_other_weights(self) -> None:
+        """A callback's average may be validated on purpose. That is only wrong if the trainer decides by the result."""
+        if self.monitored:
+            super()._refuse_other_weights()
+        self._epoch = Epoch.REPORTED
+        self.remark("other weights", OTHER_WEIGHTS)
+        self._answer_evaluations(Nothing())
+
+    def _note_unpublished(self, name: str) -> None:
+        if name in self.metrics.find_names(self.monitored).values():
+            raise WrongResult(failure_codes.MONITORED_WITHHELD, name)
+        super()._note_unpublished(name)
 
     def pool_metrics(self, examples: int, logged: Mapping[str, Any]) -> dict[str, float]:
         """Reports those of a trainer's metrics that the job has. Returns their pooled values, by the same keys."""
@@ -392,12 +408,13 @@ class TrainerRun(ScriptRun):
             self._model.load()
             if self._closed_before_restart and self.closes_by:
                 self._stage = Stage.CLOSED
+                self._take_closing_model()
         elif self._model.was_loaded() and (self.closes_by or self._model.has_changed()):
             if self._client.task.plain_mean:
                 self._closes_by_itself = bool(self.closes_by)
                 self._run_closing_round({})
-            else:
-                self.remark("unsent", NO_CLOSING)
+            elif self._classify_weights() is FinalWeights.OTHER:  # restored weights are judged at the script's end
+                raise WrongResult(failure_codes.CLOSING_ROUND_UNSUPPORTED, "the trainer changes the weights at its end")
 
     def exchange(self, metrics: Mapping[str, Any]) -> bool:
         """Runs the closing round that the script asks for, unless the trainer's end has taken it."""
@@ -413,11 +430,14 @@ class TrainerRun(ScriptRun):
             self._run_closing_round(self._check_metrics("exchange", metrics))
         return True
 
+    def _find_round(self, digest: bytes) -> int:
+        return max(0, self.best.find_round(digest, self._model.loaded_digest))
+
     def _describe_closing(self, trained: Trained) -> Trained:
         """If the closing weights are the global model of an earlier round, adds that round's number to the update."""
         best_round = self.best.find_round(self._model.weights.digest(), self._model.loaded_digest)
         # Weights that the script has chosen in a way of its own may be meant to differ between the silos.
-        if not (self.closes_by or self.best.list_paths()):
+        if not (self.closes_by or self.best.list_paths() or (self._closes_unasked and best_round > 0)):
             return trained._replace(restored_round=max(0, best_round))
         if best_round == LOST_BEST:
             self.remark("best lost", BEST_LOST)

@@ -19,16 +19,14 @@ import torch
 from transformers.trainer_callback import TrainerCallback, TrainerState
 from transformers.trainer_utils import TrainOutput
 
+from umbel.common.contracts import failure_codes
 from umbel.frameworks.common.model_builder import processor_of
 from umbel.script.errors import ScriptError
 from umbel.script.torch_weights import TorchWeights
 from umbel.script.trainers.run import UNEQUAL_ROUNDS, TrainerRun
+from umbel.sdk.api import WrongResult
 from umbel.sdk.loaders import length_of
 
-BEGUN_AGAIN = (
-    "auto_find_batch_size restarted training after a round was sent, so this silo repeats its epochs and lags behind "
-    "the others; set a per_device_train_batch_size that fits"
-)
 NO_VALIDATION = (
     "the Trainer does not evaluate while it trains, so only a later call of `evaluate` gives metrics; to get metrics "
     "every round, set eval_strategy='epoch', which needs an eval_dataset"
@@ -146,7 +144,7 @@ class TransformersRounds(TrainerCallback):  # type: ignore[misc]
         monitored = [f"eval_{best.removeprefix('eval_')}"] if best else []
         if run.started:  # auto_find_batch_size tries a smaller batch
             if run.has_exchanged:
-                run.remark("begun again", BEGUN_AGAIN)
+                raise WrongResult(failure_codes.EPOCHS_REPEATED)
             self.last_step = 0
             run.begin_again()
             return

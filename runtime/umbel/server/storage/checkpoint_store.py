@@ -217,17 +217,20 @@ class CheckpointStore:
 
     # ---- reading
 
-    def load(self, *, mapped: bool = False) -> LoadedCheckpoint | None:
+    def load(self, *, mapped: bool = False, before: int | None = None) -> LoadedCheckpoint | None:
         """Returns the newest checkpoint that is not damaged, or None if there are no checkpoints.
 
         Args:
             mapped: Return the arrays as read-only views of the files, which take no memory.
+            before: Consider only the checkpoints of earlier rounds than this one.
 
         Raises:
             CheckpointError: All checkpoints are damaged. A job must not start over unnoticed.
         """
         skipped: list[str] = []
         for path in reversed(self._list_checkpoints()):
+            if before is not None and int(path.name.removeprefix("checkpoint-")) >= before:
+                continue
             loaded = self._read(path, tuple(skipped), mapped)
             if loaded is not None:
                 self._current = path

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 import sys
 from collections.abc import Mapping
@@ -43,9 +44,6 @@ def last_checkpoint(job: FederatedJob) -> tuple[LoadedCheckpoint, Path]:
         raise _refusal(f"job {job.spec.continue_from} has no checkpoint; start a new job without it")
     if job.spec.rounds.total <= loaded.info.round:
         raise _refusal(f"job {job.spec.continue_from} is already at round {loaded.info.round}; raise spec.rounds.total")
-    if SavedState.from_json(loaded.state["engine"]).is_closed:
-        fault = "has ended with a closing round, after which its scripts cannot continue"
-        raise _refusal(f"job {job.spec.continue_from} {fault}; start from its model with spec.model.initial")
     if job.spec.evaluation.initial and loaded.info.round and "initial" not in loaded.state.get("board", {}):
         fault = "has not evaluated its initial model, and this job begins after that"
         raise _refusal(f"job {job.spec.continue_from} {fault}; remove spec.evaluation.initial")
@@ -54,12 +52,20 @@ def last_checkpoint(job: FederatedJob) -> tuple[LoadedCheckpoint, Path]:
 
 
 def _load(job: FederatedJob, earlier: EarlierJob) -> LoadedCheckpoint | None:
-    """Returns the earlier job's newest intact checkpoint, or None if it has none. Raises CheckpointError."""
+    """Returns the earlier job's newest intact checkpoint before any closing round, or None if it has none. Raises
+    CheckpointError."""
     folder = earlier.state / "checkpoints"
     if not folder.is_dir():
         return None
     try:
-        return CheckpointStore(folder, earlier.uid, sys.maxsize, read_only=True).load(mapped=True)
+        store = CheckpointStore(folder, earlier.uid, sys.maxsize, read_only=True)
+        loaded = store.load(mapped=True)
+        if loaded is None or not SavedState.from_json(loaded.state["engine"]).is_closed:
+            return loaded
+        if job.spec.privacy.secure_aggregation is not None:  # a silo unmasks only one sum for a round and a model
+            fault = "has ended with a closing round, which secure aggregation cannot replace by a training"
+            raise _refusal(f"job {job.spec.continue_from} {fault}; start from its model with spec.model.initial")
+        return store.load(mapped=True, before=loaded.info.round)
     except CheckpointError as error:
         if error.reason != "corrupt":
             raise
@@ -100,12 +106,16 @@ def take_over(
         copy = state_folder / source.relative_to(earlier)
         copy.parent.mkdir(exist_ok=True)
         with files.beside(copy, durable=True, mark="earlier") as temporary:
-            shutil.copyfile(source, temporary)
+            if source.name == "history.jsonl":
+                temporary.write_bytes(_read_history(source, loaded.info.round))
+            else:
+                shutil.copyfile(source, temporary)
     # This job may watch another metric, or measure it on other data.
     saved = replace(
         SavedState.from_json(loaded.state["engine"]), edits={}, stopping=EarlyStopping(), partial_work=UpdateCounts()
     )
     saved = replace(saved, inherited=saved.committed, some_ended=0, closing_asked=False, closing_round=0)
+    saved = replace(saved, restored_round=0, without_best=0, late_report=False)
     if not job.spec.evaluation.initial:
         saved.initial = None
     saved.absences = Absences()
@@ -120,6 +130,20 @@ def take_over(
         state["board"] = {**state["board"], "best": {}}
     with_own_settings = replace(loaded.layout, settings=layout.settings)
     store.save(loaded.info.round, loaded.model, with_own_settings, loaded.strategy_state, state)
+
+
+def _read_history(path: Path, last_round: int) -> bytes:
+    """Returns the lines of the history without that of a closing round after ``last_round``."""
+    lines = path.read_bytes().splitlines(keepends=True)
+    return b"".join(line for line in lines if not _is_closing_after(line, last_round))
+
+
+def _is_closing_after(line: bytes, last_round: int) -> bool:
+    try:
+        record = json.loads(line)
+    except ValueError:  # a full disk has cut it off, which `History` repairs
+        return False
+    return "closing" in record and bool(record["round"] > last_round)
 
 
 def _is_intact(folder: Path, best: Mapping[str, Any]) -> bool:

@@ -1,0 +1,269 @@
+"""What follows a script's loop: its closing round, its final `report`, and its end.
+
+The closing round is one more exchange, without a training. A script asks for it by `exchange`, and a trainer by its
+settings. Otherwise it depends on the weights that the script has at its final `report`, or else at its end:
+
+    the last global model           a closing round only for that `report`, which needs an evaluation to answer
+    an earlier global model         a closing round, since the script has gone back to its best weights
+    the work of an open round       a closing round, since a `break` has come before the exchange
+    any others, as if fine-tuned    they stay in the silo, and the job says so
+
+Under masks, a closing round follows any change, so that it does not tell the server which of these holds.
+
+If the closing round makes a model that the script has validated before, and the script reports nothing new, the silo
+sends that validation again. So the job's final model has its metrics and its gain.
+"""
+
+from __future__ import annotations
+
+import math
+from abc import abstractmethod
+from collections.abc import Callable, Mapping
+from enum import Enum, auto
+from typing import Any
+
+from umbel.common.contracts import failure_codes
+from umbel.script.client_link import ClientLink
+from umbel.script.errors import FrozenChanged, ScriptError
+from umbel.script.messages import Nothing, Trained, Validated
+from umbel.script.reported_values import convert_to_floats
+from umbel.script.run import Epoch, ScriptRound, ScriptRun, Stage, Work
+from umbel.sdk.api import WrongResult
+from umbel.sdk.reported_metrics import ScriptMetrics
+
+# Why a `report` after the loop cannot publish a value.
+NOT_PUBLISHED = {
+    "undeclared": "the job has not declared it; add it to spec.metrics",
+    "late report": "the weights are not the job's model, or its strategy allows no closing round",
+    "second report": "the closing round's model was already evaluated; pass all final metrics in one call",
+    "no evaluation": "the job has not asked this silo to evaluate a closing round",
+    "changed after closing": "the weights are not those that the closing round has made; load them before `exchange`",
+    "same closing": "the closing round has sent unchanged weights, so published metrics keep their values; give the "
+    "results of a test set new names in spec.metrics, such as test_loss, and restore weights with `load_state_dict`",
+    "withheld": "the job has withheld the result; check that the examples reach spec.privacy.minCohort and "
+    "minExamples, and that the call comes within spec.evaluation.timeoutSeconds",
+}
+
+
+class FinalWeights(Enum):
+    """What a script has made of its weights since the last global model was loaded."""
+
+    UNCHANGED = auto()  # except for their device, their dtype, and buffers that a forward pass changes
+    RESTORED = auto()  # they are an earlier global model
+    OTHER = auto()
+    UNSENDABLE = auto()  # they no longer fit the job's model
+
+
+class EndingRun(ScriptRun):
+    """A `ScriptRun` with its end."""
+
+    def __init__(self, client: ClientLink) -> None:
+        super().__init__(client)
+        self._closes_unasked = False  # neither the script nor its trainer has asked for the closing round
+        self._closed_unchanged = False  # the closing round has sent the global model back as it came
+        self._closed_otherwise = False  # its model is not the one that the script has sent unasked
+        self._closing_validation: Validated | None = None  # an earlier one of the closing round's model
+        self._has_unsent_work = False  # the job lacks a change of the weights, or a `report`, from after the loop
+
+    @abstractmethod
+    def _find_round(self, digest: bytes) -> int:
+        """Returns the round whose global model has this digest, or 0."""
+
+    @abstractmethod
+    def _describe_closing(self, trained: Trained) -> Trained:
+        """Adds what is known about the weights of a closing update."""
+
+    def end(self) -> None:
+        """Runs the closing round if it is due, and tells the client that the script has ended.
+
+        Raises:
+            FrozenChanged: The script has left its loop by `break`, and a frozen weight had changed.
+            WrongResult: The script has restored an earlier model, and the job can neither close with it nor keep it.
+        """
+        self.send_closing_answer()
+        if self._change_at_break:
+            raise self._change_at_break
+        if self._stage is not Stage.CLOSED:
+            self._close_if_due(self._classify_weights(), reports=False)
+        if self._stage is Stage.CLOSED and self._client.task.kind == "evaluate":
+            self._answer_evaluations(self._closing_validation or Nothing())
+        self._client.send(Nothing(ended=True, late_report=self._has_unsent_work and not self.is_test_silo))
+
+    # ---- the closing round
+
+    def _classify_weights(self) -> FinalWeights:
+        """Returns the answer for rank 0, whose weights are sent. The other ranks need not have loaded them."""
+        try:
+            if not self._model.has_changed():
+                final = FinalWeights.UNCHANGED
+            elif self._find_round(self._model.weights.digest()):
+                final = FinalWeights.RESTORED
+            else:
+                final = FinalWeights.OTHER if self._model.differs_in_parameters() else FinalWeights.UNCHANGED
+        except ScriptError as error:  # the script has taken the model apart, or has changed its frozen weights
+            self._has_unsent_work |= isinstance(error, FrozenChanged)
+            final = FinalWeights.UNSENDABLE
+        return self._client.gather(final)[0]
+
+    def _close_if_due(self, final: FinalWeights, *, reports: bool) -> None:
+        """Runs a closing round that the script has not asked for; see the table at the top of this file."""
+        task = self._client.task
+        if final is FinalWeights.UNSENDABLE:
+            return
+        if self.is_test_silo:
+            if self._closing_answer is not None or (task.kind == "evaluate" and 0 < task.closing_round == task.round):
+                self._closes_unasked = True
+                self._close_as_test_silo()
+                self._take_closing_model()
+            return
+        if not (self.has_trained or self._checked_at_break):
+            self._end_training()
+        has_open_work = final is FinalWeights.OTHER and self._round is not None and self._round.work is Work.COUNTS
+        sends_any = task.has_masks or bool(self.closes_by)
+        is_due = sends_any if final is FinalWeights.OTHER else reports or final is FinalWeights.RESTORED
+        if has_open_work or self._closed_before_restart or (is_due and task.plain_mean):
+            self._closes_unasked = True
+            self._run_closing_round({})
+        elif final is FinalWeights.RESTORED and not task.keeps_best:
+            raise WrongResult(failure_codes.BEST_WEIGHTS_DROPPED)
+        elif final is FinalWeights.OTHER:
+            self._has_unsent_work = True
+
+    def _run_closing_round(self, metrics: Mapping[str, float]) -> None:
+        """Sends what the script has made of its weights since its loop, such as its best ones."""
+        self._end_training()
+        self._stage = Stage.CLOSED
+        self._epoch = Epoch.EXCHANGED
+        self._optimizer_hooks.close()
+        current = self._round if self._round and self._round.work is Work.COUNTS else None  # after a `break`
+        self._round = None
+        if not self._closed_before_restart:
+            if current is None and not self._client.task.plain_mean:
+                # It is refused even if the job has ended, so that a trial of few rounds finds the mistake.
+                raise WrongResult(failure_codes.CLOSING_ROUND_UNSUPPORTED, "`exchange` after the loop")
+            self._await_training()
+            if not (self._model.was_loaded() and self._round_to_close):
+                return
+            # Unchanged weights are sent too, since other silos may have changed theirs.
+            self._closed_unchanged = current is None and not self._model.has_changed()
+            current = current or ScriptRound(Work.COUNTS, self._round_to_close)
+            while self._send_update(current, metrics, paused=False):
+                pass
+        self._take_closing_model()
+
+    @property
+    def _round_to_close(self) -> int:
+        """The round for which the task takes a closing update, or 0."""
+        task = self._client.task
+        return self._loaded_round + 1 if task.kind == "train" or task.may_close else 0
+
+    def _answer_training(self, trained: Trained, save: Callable[[], None]) -> int:
+        if self._stage is not Stage.CLOSED:
+            return super()._answer_training(trained, save)
+        super()._answer_training(self._describe_closing(trained._replace(closing=True)), save)
+        return self._round_to_close
+
+    def _take_closing_model(self) -> None:
+        """Loads the closing round's model. A script that has not asked for that round keeps any other weights."""
+        is_own = self._model.was_loaded() and self._model.equals_task_model()
+        validation = self._kept.find_validation(self._model.weights.digest()) if is_own else None
+        is_own, self._closing_validation = self._client.gather((is_own, validation))[0]
+        self._closed_otherwise = self._closes_unasked and not is_own
+        if not self._closed_otherwise:
+            self._model.load()
+
+    def _close_as_test_silo(self) -> None:
+        """Prepares for the `report` after the closing round, in which a test silo has no part."""
+        task = self._client.task
+        self._stage = Stage.CLOSED
+        self._epoch = Epoch.EXCHANGED
+        self._closed_unchanged = task.kind == "evaluate" and task.digest == self._answered_digest
+
+    # ---- a `report` after the loop
+
+    def report(self, examples: int, metrics: Mapping[str, Any]) -> dict[str, float]:
+        # A `break` goes unnoticed while something, such as tqdm, refers to the generator of `rounds`. So a second call
+        # counts as one after the loop, and is a mistake only if the loop goes on.
+        if self._stage is Stage.IN_LOOP and self._epoch is Epoch.REPORTED:
+            self._has_second_report = True
+        elif self._stage in (Stage.BEFORE_LOOP, Stage.IN_LOOP):
+            return super().report(examples, metrics)
+        return self._report_after_loop(Validated(examples, convert_to_floats(metrics)))
+
+    def _report_after_loop(self, validated: Validated) -> dict[str, float]:
+        """Publishes the final metrics if possible. An older pooled value is returned only for the same measurement."""
+        self._reported.published |= self._client.task.published
+        pooled = self._reported.find_repeated(validated)
+        if self._stage is not Stage.CLOSED:
+            final = self._classify_weights()
+            # If the loop may still go on, only restored weights show that the script has left it.
+            if self._stage is Stage.AFTER_LOOP or final is FinalWeights.RESTORED:
+                self._close_if_due(final, reports=True)
+        declared = self._select_declared(validated)
+        current_names, reason = self._send_final_metrics(declared)
+        # Once a closing round is evaluated, a task has only the values of that evaluation.
+        pooled |= {name: value for name, value in self._client.task.published.items() if name in current_names}
+        for name in sorted(validated.metrics.keys() - pooled.keys()):
+            about = "withheld" if name in current_names else reason
+            about = about if name in declared.metrics else "undeclared"
+            self._client.remark(f"{about} {name}", f"`report` returns NaN for {name}, since {NOT_PUBLISHED[about]}")
+        return {name: pooled.get(name, math.nan) for name in validated.metrics}
+
+    def _select_declared(self, validated: Validated) -> Validated:
+        """Leaves out the names that the job lacks, if it has had its closing round: an error would lose all results.
+
+        Before that, as in a trial, they stay, so that `_check_metrics` finds the mistake.
+        """
+        task = self._client.task
+        if not task.closing_round:
+            return validated
+        declared = {name: value for name, value in validated.metrics.items() if name in task.metrics}
+        return Validated(validated.examples, ScriptMetrics(declared))
+
+    def _send_final_metrics(self, validated: Validated) -> tuple[set[str], str]:
+        """Answers the closing round's evaluation, if the job waits for it.
+
+        Returns:
+            The names whose published values now belong to this call, and a key of `NOT_PUBLISHED` for the others.
+        """
+        names = set(validated.metrics)
+        is_awaited = self._client.task.kind == "evaluate"
+        if self.is_test_silo and not is_awaited:  # its loop has validated every model, including the closing round's
+            return {name for name in names if not self._reported.was_sent(name)}, "second report"
+        if self._stage is not Stage.CLOSED:
+            self._has_unsent_work = True
+            return set(), "late report"
+        if self._epoch is Epoch.REPORTED:
+            return set(), "second report"
+        self._epoch = Epoch.REPORTED
+        self._check_metrics("report", validated.metrics)
+        if not is_awaited:
+            return (names if self._closed_before_restart else set()), "no evaluation"
+        if self._closed_otherwise or self._model.has_changed():
+            self._has_unsent_work = True
+            self._answer_evaluations(self._closing_validation or Nothing())
+            return set(), "changed after closing"
+        if self._closed_unchanged or not names:
+            return self._send_new_names(validated), "same closing"
+        metrics = self._reported.resolve_names(validated.metrics, self._client.task.metrics)
+        self.send_validation(Validated(validated.examples, metrics))
+        return names, "withheld"
+
+    def _send_new_names(self, validated: Validated) -> set[str]:
+        """Answers the evaluation of a closing round that has changed nothing, and returns the newly sent names.
+
+        Published metrics are not replaced: the script may have measured another module than it has sent, as after
+        ``model = torch.load(…)``. Without a new name, the last validation is sent again.
+        """
+        metrics = ScriptMetrics()
+        if self._reported.has_new_name(validated.metrics):
+            metrics = self._reported.resolve_names(validated.metrics, self._client.task.metrics)
+        for name in self._reported.published:
+            metrics.pop(name, None)
+        if metrics:
+            self.send_validation(Validated(validated.examples, metrics))
+        elif self._closing_validation:
+            self.send_validation(self._closing_validation)
+        else:
+            self._answer_evaluations(Nothing())
+        return set(metrics)

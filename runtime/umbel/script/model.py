@@ -1,0 +1,83 @@
+"""Compares a script's weights with the job's models, and loads these."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import ml_dtypes
+import numpy as np
+
+from umbel.script.client_link import ClientLink
+from umbel.script.messages import MODEL
+from umbel.script.replaced_buffers import ReplacedTensors
+from umbel.script.weights import Named, Weights
+from umbel.tensors.layout import is_float
+
+ROUNDING = 1e-5  # of a sum of updates, relative to a tensor's largest value or to 1
+BLOCK = 1 << 16  # values that are compared at once
+
+
+class ScriptModel:
+    """The script's weights, and which of the job's models was last written into them."""
+
+    def __init__(self, weights: Weights, client: ClientLink) -> None:
+        self.weights = weights
+        self.replaced = ReplacedTensors(weights)
+        self._client = client
+        self._task_digest = b""
+        self.loaded_digest = b""  # of the weights after `load`; not the task's if the script has other dtypes
+
+    def load(self) -> None:
+        """Writes the task's model into the weights."""
+        task = self._client.task
+        arrays: Named = self._client.fetch(MODEL)
+        if task.kind == "train" and task.round == 1 and not (self.was_loaded() or task.starts_from_file):
+            self.weights.set(self.replaced.compare(arrays))
+            self.replaced.note_loaded()
+        else:
+            self.weights.set(arrays)
+        if task.starts_from_file and not self.was_loaded():
+            for remark in self.weights.compare_own_values():
+                self._client.send(remark)
+        self._task_digest = self._client.task.digest
+        self.loaded_digest = self.weights.digest()
+
+    def was_loaded(self) -> bool:
+        return bool(self._task_digest)
+
+    def has_loaded_task_model(self) -> bool:
+        """Whether the last `load` was of the current task's model. The script may have changed the weights since."""
+        return self._task_digest == self._client.task.digest
+
+    def differs_in_parameters(self) -> bool:
+        """Whether a weight is not the task's. Buffers do not count, since a forward pass alone changes them."""
+        differs = False  # the client sends all tensors, so none may be left unread
+        for name, received in self._client.fetch(MODEL):
+            if name not in self.weights.description.buffers:
+                ((_, array),) = self.weights.get([name])
+                differs |= not np.array_equal(array, received.astype(array.dtype))
+        return differs
+
+    def has_changed(self) -> bool:
+        """Whether the script has changed the weights since `load`."""
+        return self.was_loaded() and self.weights.digest() != self.loaded_digest
+
+    def equals_task_model(self) -> bool:
+        """Whether the weights are the task's, except for the rounding of a mean of equal weights."""
+        equal = True  # the client sends all tensors, so none may be left unread
+        for name, received in self._client.fetch(MODEL):
+            ((_, array),) = self.weights.get([name])
+            equal = equal and _are_close(array, received)
+        return equal
+
+
+def _are_close(own: Any, received: Any) -> bool:
+    if not is_float(own.dtype):
+        return bool(np.array_equal(own, received))
+    tolerance = max(ROUNDING, *(float(ml_dtypes.finfo(array.dtype).eps) for array in (own, received)))
+    largest, distance = 1.0, 0.0
+    for start in range(0, own.size, BLOCK):
+        first, second = (array.flat[start : start + BLOCK].astype(np.float64) for array in (own, received))
+        largest = max(largest, np.abs(second).max())
+        distance = np.maximum(distance, np.abs(first - second).max())  # which keeps a NaN
+    return bool(distance <= tolerance * largest)
