@@ -80,6 +80,7 @@ nav:
       - first-federation.md
       - troubleshooting.md
       - upgrading.md
+      - changelog.md
   - Train:
       - train/scripts.md
       - train/tabular.md

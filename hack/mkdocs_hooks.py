@@ -26,6 +26,7 @@ from mkdocs.utils import get_relative_url
 ROOT = Path(__file__).resolve().parents[1]
 # Pages of the site that lie outside docs/.
 ADOPTED = {
+    "changelog.md": "CHANGELOG.md",
     "contributing.md": "CONTRIBUTING.md",
     "hub-chart.md": "helm/umbel-hub/README.md",
     "silo-chart.md": "helm/umbel-silo/README.md",

@@ -56,7 +56,7 @@ def test_links_lead_somewhere(page: Path) -> None:
 
 @pytest.mark.parametrize(
     "page",
-    [*pages(), ROOT / "CONTRIBUTING.md", *sorted(ROOT.glob("helm/*/README.md"))],
+    [*pages(), ROOT / "CHANGELOG.md", ROOT / "CONTRIBUTING.md", *sorted(ROOT.glob("helm/*/README.md"))],
     ids=lambda page: str(page.relative_to(ROOT)),
 )
 def test_no_line_is_too_wide(page: Path) -> None:

@@ -16,8 +16,7 @@ import pytest
 from process import harness
 from unit.operator.hub.world import World, started
 
-from umbel.job import resolve
-from umbel.manifest.read import parse_from_hub
+from umbel.server.job_file import read_job
 from umbel.wire import pki
 from umbel_operator.agent.values import federatedclient
 from umbel_operator.agent.values.request import request_of
@@ -25,7 +24,7 @@ from umbel_operator.hub.observed import key
 from umbel_operator.hub.planning.plan import Apply
 
 from .mixed import Federation
-from .releases import HERE, taken_from
+from .releases import HERE, taken_from, unpacked
 
 RELEASE = HERE / "547be614"
 NAMES = [file.stem for file in sorted(RELEASE.glob("manifests/*.yaml"))]
@@ -121,11 +120,20 @@ def test_the_running_server_gets_the_same_edits(name: str) -> None:
     ]
 
 
-def test_todays_server_reads_the_manifest_of_such_a_job_with_its_defaults() -> None:
+def test_todays_server_reads_the_manifest_of_such_a_job_with_its_defaults(tmp_path: Path) -> None:
     """An analysis that has waited gets today's stock image, and a tag may point to another image by now."""
-    spec = resolve(parse_from_hub(json.loads(manifest_in(recorded("script")["objects"])))).spec
+    (tmp_path / "job.json").write_text(manifest_in(recorded("script")["objects"]))
+    spec = read_job(tmp_path / "job.json", tmp_path / "state", has_operator=True).spec
     assert (spec.rounds.total, spec.rounds.has_total, spec.preflight) == (50, True, False)
     assert [metric.mean for metric in spec.metrics if metric.name == "recall"] == [True]
+
+
+def test_a_server_that_is_started_by_hand_takes_the_defaults_of_its_checkpoints(tmp_path: Path) -> None:
+    run = unpacked(RELEASE / "stopped-run-with-results-plain-metric.tar.gz", tmp_path)
+    resumed, new = (
+        read_job(tmp_path / "job/job.yaml", state, has_operator=False) for state in (run / "server/state", run)
+    )
+    assert (resumed.spec.rounds.total, resumed.spec.rounds.has_total, new.spec.rounds.has_total) == (50, True, False)
 
 
 @pytest.mark.process

@@ -22,17 +22,16 @@ from umbel.aggregation.strategy import StrategyError
 from umbel.common.contracts import exit_codes, job_states
 from umbel.job import JobError
 from umbel.manifest import preparation
-from umbel.manifest.changes import DEFAULTS
-from umbel.manifest.migration import FIRST_DEFAULTS, migrate
 from umbel.server import hardening
 from umbel.server.initial_model import InitialModelError
+from umbel.server.job_file import read_job
 from umbel.server.job_server import JobServer
 from umbel.server.model_output import refuse_unwritable
 from umbel.server.options import Options
 from umbel.server.programs.preparation import PreparationServer, keep_result, kept_result, result_of_model
 from umbel.server.programs.process import ProgramUnloadable
 from umbel.server.programs.server import ProgramServer
-from umbel.server.storage.checkpoint_store import FULL, CheckpointError, stored_settings
+from umbel.server.storage.checkpoint_store import FULL, CheckpointError
 from umbel.server.storage.model_uri import ModelUriError
 from umbel.server.storage.state_lock import StateInUse, StateLock, StateLocked
 from umbel.server.telemetry.tracing import TracingMissing
@@ -85,11 +84,7 @@ def _may_pass(error: Exception) -> bool:
 
 
 async def _run(options: Options) -> int:
-    job = manifest.load(options.job)
-    stored = stored_settings(options.state / "checkpoints")
-    if stored is not None:
-        job = migrate(job, stored.get(DEFAULTS, FIRST_DEFAULTS))
-    job = manifest.resolve(job)
+    job = read_job(options.job, options.state, has_operator=options.operator is not None)
     lock = StateLock(options.state)
     loop = asyncio.get_running_loop()
     task = asyncio.current_task()
