@@ -21,10 +21,11 @@ from umbel.client.channel.memory import Buffers
 from umbel.client.channel.requests import DeclinedReply, EvaluationReply, Result, TaskRequest, TrainingReply
 from umbel.client.environment import breakpoints, workdir
 from umbel.client.ranks.place import ALONE, Place
-from umbel.client.reporting import notices, own_metrics, sent_rounds
+from umbel.client.reporting import notices, own_metrics
 from umbel.client.reporting.notices import Notices
 from umbel.client.scripts.client import ScriptClient
 from umbel.client.storage.client_files import ClientFiles
+from umbel.common.contracts import failure_codes
 from umbel.common.contracts.failure_report import CODE, DATA, Failure
 from umbel.common.contracts.script_command import ScriptCommand
 from umbel.core import example_dp
@@ -36,7 +37,16 @@ from umbel.core.training_notes import NO_NOTES
 from umbel.errors import UmbelError
 from umbel.manifest.merging import ROLE_KEY
 from umbel.sdk import reported_metrics, seeding
-from umbel.sdk.api import Client, Done, DoneAfterLateReport, FailedAfterLoop, ReturnError, ScriptFailed, Unsupported
+from umbel.sdk.api import (
+    Client,
+    Done,
+    DoneAfterLateReport,
+    FailedAfterLoop,
+    ReturnError,
+    ScriptFailed,
+    Unsupported,
+    WrongResult,
+)
 from umbel.sdk.call import Call
 from umbel.sdk.context import Context, Dataset, changed, overwrite
 from umbel.sdk.data_names import file_metadata
@@ -52,10 +62,6 @@ NO_TASK = TaskRequest(train=False, round=0)
 LOST = (
     "this silo's state from earlier rounds was lost, so the silo starts with no state or an older state; keep its "
     "state directory on a persistent volume"
-)
-BIASES = (
-    ". The server's sums still include the lost state, which biases the model permanently: start a new job from the "
-    "last model"
 )
 
 
@@ -114,7 +120,6 @@ class CheckedClient(Caller):
         self._checked_for = 0  # the number of examples with which DP-SGD was checked
         self._unstored: tuple[TaskRequest, State, TrainingReply] | None = None  # see `store`
         self.files = files
-        self._trained_before = files is not None and bool(files.receipt or sent_rounds.summary(info.state, job.uid))
         try:
             self._participant = Participant(self, buffers.reply)
         except UmbelError as error:
@@ -190,9 +195,7 @@ class CheckedClient(Caller):
         self._stopped = stopped
         self._task = task
         if self.files is not None and self.files.is_lost(task):
-            self.remark(self._info.silo, notices.MODEL, LOST + (BIASES if self.job.replies else ""), LOST)
-        if task.train and task.round > 1 and self._trained_before and not ScriptCommand.of(self._info.client):
-            self.remark(self._info.silo, notices.MODEL, notices.NEW_PROCESS, notices.NEW_PROCESS)
+            self.remark(self._info.silo, notices.MODEL, LOST, LOST)
         result, state = self._attempt(task, state, dropped)
         if isinstance(result, TrainingReply) and self.files is not None and not dropped():
             result = replace(result, receipt=self.files.receipt_for(task, state))
@@ -328,6 +331,8 @@ class CheckedClient(Caller):
         return TaskBatch(*named, training_loss=task.training_loss, buffer_values=task.buffer_values)
 
     def _trained(self, batch: TaskBatch) -> tuple[Result, State]:
+        if self.job.replies and self.files is not None and self.files.is_lost(self._task):
+            raise WrongResult(failure_codes.STRATEGY_STATE_LOST)
         trained = self._participant.train(batch)
         done = trained.done[0]
         planned = trained.planned[0]

@@ -1,4 +1,4 @@
-"""A silo's people learn that a training has changed nothing, or goes on in a new process."""
+"""A silo's people learn that a training has changed nothing."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from umbel import Client, Update
 from umbel.client.channel.memory import Buffers
 from umbel.client.channel.requests import TaskRequest, TrainingReply
 from umbel.client.checked_client import CheckedClient, SiloInfo
-from umbel.client.reporting import notices, sent_rounds
+from umbel.client.reporting import notices
 from umbel.client.storage.client_files import ClientFiles
 from umbel.core.task_batch import JoinedJob
 from umbel.sdk.context import Dataset
@@ -49,15 +49,3 @@ def test_a_model_that_came_back_unchanged_is_told_once(tmp_path: Path, changed: 
         task = TaskRequest(train=True, round=round_)
         assert isinstance(client.perform(task, client.files.state_for(task)), TrainingReply)
     assert [notice.kind for notice in notices.read(tmp_path)[0]] == [notices.MODEL] * told
-
-
-@pytest.mark.parametrize(("sent_for", "told"), [("uid", 1), ("another job", 0)])
-def test_a_new_process_says_once_what_starts_over(tmp_path: Path, sent_for: str, told: int) -> None:
-    sent_rounds.note(tmp_path, sent_for, 1)
-    sent_rounds.note(tmp_path, "uid", None)
-    layout, info = Layout.of(MODEL), SiloInfo("a", Dataset("a"), tmp_path)
-    job, buffers = JoinedJob("uid", 0, {}, layout, ()), Buffers(layout.empty(), layout.empty())
-    client = CheckedClient(Changing("w"), info, job, buffers, ClientFiles(tmp_path, "uid"))
-    for round_ in (2, 3):
-        client.perform(TaskRequest(train=True, round=round_), {})
-    assert [notice.text for notice in notices.read(tmp_path)[0]] == [notices.NEW_PROCESS] * told

@@ -67,6 +67,11 @@ class Silo:
     def notices(self):
         return [remark.about for remark in self.counter.report.remarks]
 
+    @property
+    def codes(self):
+        """The codes with which the last training would fail the job."""
+        return [remark.code.name for remark in self.counter.report.remarks if remark.code]
+
     def assert_equals(self, state_dict):
         for name, array in self.model.items():
             np.testing.assert_allclose(array, state_dict[name].detach().numpy(), atol=1e-6, err_msg=name)

@@ -30,7 +30,6 @@ from .contract_scripts import (
     with_steps_per_epoch,
 )
 from .framework_scripts import (
-    AnnealedLoss,
     HuggingFace,
     Keras,
     Lightning,
@@ -45,7 +44,6 @@ from .torch_scripts import (
     Annealed,
     Declared,
     LearnedLoss,
-    Net,
     Scaled,
     Torch,
     Wrapped,
@@ -148,20 +146,6 @@ def setting_the_weight_decay():
     return script
 
 
-def ignoring_the_round():
-    script = Keras(rate=lambda epoch: 0.1, counts_epochs=True)
-    script.fit_round = lambda model, data, ctx: script.fit(model, data)
-    return script
-
-
-def annealing_with_the_context():
-    script = AnnealedLoss("constant")
-    script.app = lambda: umbel.transformers.federate(
-        Net, lambda model, data, ctx: script.trainer(model, data), lambda: (script.rows, None)
-    )
-    return script
-
-
 def changing_a_group(module):
     module.trainer.optimizers[0].param_groups[0]["params"].pop()
 
@@ -176,26 +160,24 @@ def changing_a_group(module):
         (with_keras_callback, "ReduceLROnPlateau begins again"),
         (partial(with_steps_per_epoch, 1), "same rows"),
         (setting_the_weight_decay, "variable optimizer.weight_decay"),
-        (ignoring_the_round, "own epochs"),
         (partial(Keras, lambda shipped: shipped.SGD(0.05, use_ema=True)), "use_ema"),
-        (annealing_with_the_context, "own counters"),
     ],
 )
 def test_what_does_not_go_on_over_the_rounds_trains_with_a_notice(script, notice):
     silo = Silo(script().app(), rounds=ROUNDS)
     before = {name: array.copy() for name, array in silo.model.items()}
     silo.train()
-    assert silo.notices == [notice]
+    assert (silo.notices, silo.codes) == ([notice], [])
     assert any((silo.model[name] != array).any() for name, array in before.items())
 
 
-def test_keras_says_that_the_epochs_go_on_if_a_round_has_several():
+def test_keras_epochs_go_on_if_a_round_has_several():
     script = Keras(rate=lambda epoch: 0.1 / (1 + epoch))
     silo = Silo(
         umbel.keras.federate(script.model, lambda m, d: script.fit(m, d, epochs=2), unused, lambda: ((X, Y), None)),
         state={},
     )
-    assert [silo.train() and silo.notices for _ in range(2)] == [[], ["continued epochs"]]
+    assert [silo.train() and silo.notices for _ in range(2)] == [[], []]
     assert float(script.model.optimizer.learning_rate) == pytest.approx(0.1 / 4)
 
 

@@ -53,9 +53,9 @@ def test_plain_sgd_stores_nothing():
     assert state == {}
 
 
-def federated(train, evaluate=lambda *_: {}, model=None):
+def federated(train, evaluate=lambda *_: {}, model=None, **declared):
     source = (lambda: torch.nn.ParameterDict({"w": torch.zeros(1)})) if model is None else model
-    return umbel.torch.federate(source, train, evaluate, lambda: ([torch.zeros(2)],) * 2)
+    return umbel.torch.federate(source, train, evaluate, lambda: ([torch.zeros(2)],) * 2, **declared)
 
 
 def in_attribute(model, batches):
@@ -108,14 +108,16 @@ def test_other_optimizers_that_the_script_holds_are_accepted(key, momentum):
     assert [[trained(silo) for silo in silos] for _ in range(3)] == [[1] * 3, [2] * 3, [3] * 3]
 
 
-def test_a_parameter_outside_the_module_gets_a_notice_if_train_makes_the_optimizer():
+@pytest.mark.parametrize(("kind", "codes"), [("lasting", ["ParameterOutsideModel"]), ("declared", []), ("new", [])])
+def test_a_lasting_parameter_outside_the_module_must_be_declared(kind, codes):
     temperature = torch.nn.Parameter(torch.ones(1))
 
     def train(model, batches):
-        descend(model, batches, torch.optim.SGD([*model.parameters(), temperature], lr=1))
+        outside = torch.nn.Parameter(torch.ones(1)) if kind == "new" else temperature
+        descend(model, batches, torch.optim.SGD([*model.parameters(), outside], lr=1))
 
-    silo = Silo(federated(train), state={})
-    assert (trained(silo), silo.notices) == (1, ["parameter outside"])
+    silo = Silo(federated(train, keep=[temperature] if kind == "declared" else []), state={})
+    assert (trained(silo), trained(silo), silo.codes) == (1, 2, codes)
 
 
 def test_a_simulation_refuses_an_optimizer_that_would_train_another_silos_module():
@@ -301,7 +303,7 @@ def test_a_scheduler_that_is_stepped_between_trainings_gets_a_notice():
     silo = Silo(umbel.torch.federate(model, train, lambda *_: {}, lambda: ([torch.zeros(2)], None)), state={})
     assert (trained(silo), silo.notices) == (1, [])
     scheduler.step()
-    assert (trained(silo), silo.notices) == (1.5, ["scheduler outside train"])
+    assert (trained(silo), silo.codes) == (1.5, ["TrainingStateLost"])
 
 
 def test_gradients_last_through_a_round_without_a_step():

@@ -32,16 +32,11 @@ class ResetCounter(CountingCallback):
         type(self.callbacks[0]).on_train_begin = lambda callback, logs: setattr(callback, "steps", 0)
 
 
-class RateOnce(KerasLoop):
-    def train(self, model, data, ctx):
-        if ctx.round == 1:
-            model.optimizer.learning_rate = 0.5
-
-
 class CompiledOnce(KerasLoop):
     def train(self, model, data, ctx):
         if ctx.round == 1:
             model.compile("adam", "mse")
+        model.optimizer.apply([weight - 3 for weight in model.weights], model.weights)
 
 
 class WarmUpByCount(KerasLoop):
@@ -109,10 +104,8 @@ class LateState(JaxMomentum):
     [
         (NewCallback, 1, "callback = WarmUp(…) once, outside `train`"),
         (ResetCounter, 1, "set its first value only in `__init__`"),
-        (RateOnce, 2, "model.optimizer.learning_rate = rate(ctx.round)"),
         (CompiledOnce, 2, "model.compile(…) either in the factory or in every call"),
         (RateBehindFlag, 1, "without changing self.ready"),
-        (WarmUpByCount, 1, "ExponentialDecay(rate, 1, 1.0)"),
         (HiddenOptimizer, 2, "model.my_optimizer = optimizer in the factory"),
         (LateState, 1, "self.state = optimizer.init(parameters) once, outside `train`"),
     ],
@@ -123,6 +116,16 @@ def test_the_notice_has_the_line_to_write(script, rounds, line):
         silo.train()
     (notice,) = silo.counter.report.remarks
     assert line in notice.text
+    assert silo.codes == (["TrainingStateLost"] if script in (CompiledOnce, HiddenOptimizer) else [])
+
+
+def test_plain_sgd_has_no_state_to_lose():
+    import keras
+
+    script = HiddenOptimizer()
+    script.tools.optimizer = keras.optimizers.SGD()
+    silo = Silo(script.app(), state={})
+    assert [silo.train() and silo.notices for _ in range(2)] == [[], []]
 
 
 @pytest.mark.parametrize(
@@ -169,7 +172,7 @@ def test_with_a_constant_schedule_each_silo_trains_and_evaluates_with_its_own_co
     assert (first.evaluate(), first.notices) == ({"steps": 4}, [])
 
 
-def test_an_optimizer_that_evaluate_changes_stays_in_the_process_with_a_notice():
+def test_an_optimizer_that_evaluate_changes_fails_the_job():
     def evaluate(model, data):
         script.optimizer.learning_rate = rate = float(script.optimizer.learning_rate.numpy()) / 10
         return {"rate": rate}
@@ -179,7 +182,7 @@ def test_an_optimizer_that_evaluate_changes_stays_in_the_process_with_a_notice()
     for rate in (0.02, 0.001):
         silo.train()
         assert silo.evaluate()["rate"] == pytest.approx(rate)
-    assert silo.notices == ["optimizer of evaluate"]
+    assert silo.codes == ["TrainingStateLost"]
 
 
 @pytest.mark.parametrize(("kind", "notices"), [("SGD", []), ("Adam", ["local solver"])])
@@ -199,14 +202,7 @@ def test_fednova_checks_an_optimizer_that_train_creates(kind, notices):
         assert silo.notices == notices
 
 
-@pytest.mark.parametrize(("momentum", "line"), [(0, "optax.sgd(rate),"), (0.5, "optax.sgd(rate, momentum=0.5)")])
-def test_fednova_names_the_optimizer_that_it_assumes_of_jax(momentum, line):
-    silo = Silo(JaxMomentum().app(), strategy="FedNova", strategy_parameters={"momentum": momentum})
-    silo.train()
-    assert line in {remark.about: remark.text for remark in silo.counter.report.remarks}["unchecked solver"]
-
-
-def test_a_state_that_evaluate_changes_stays_in_the_process_with_a_notice():
+def test_a_state_that_evaluate_changes_fails_the_job():
     import jax.numpy as jnp
 
     kept = {"state": Trace(jnp.zeros(()), ())}
@@ -223,7 +219,7 @@ def test_a_state_that_evaluate_changes_stays_in_the_process_with_a_notice():
     silo.train()
     silo.evaluate()
     silo.train()
-    assert (silo.model["w"], silo.notices) == (11, ["state kept['state']"])
+    assert (silo.model["w"], silo.codes) == (11, ["TrainingStateLost"])
 
 
 def test_the_round_that_unfreezes_what_the_factory_froze_sends_nothing():

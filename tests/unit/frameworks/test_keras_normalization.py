@@ -68,11 +68,11 @@ def test_a_job_keeps_the_statistics_of_its_initial_model_unless_it_adapts(rounds
     assert_standardizes(fedavg(only_first_ward, rounds=3, model=initial), data, tmp_path)
 
 
-def test_a_model_without_the_buffer_trains_with_a_notice_and_loads(tmp_path):
+def test_a_model_without_the_buffer_loads_and_cannot_be_adapted(tmp_path):
     silo = silos()[0]
     del silo.model["scale.mean_pooled"]
     assert_standardizes(fedavg([silo], 1), WARDS[0], tmp_path)
-    assert silo.notices == ["adapted"]
+    assert silo.codes == ["StatisticsNotPooled"]
 
 
 def test_the_statistics_of_a_private_layer_are_not_sent():

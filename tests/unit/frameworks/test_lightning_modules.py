@@ -102,6 +102,7 @@ def test_what_the_next_round_lacks_gets_one_notice(script, notice):
     silo = Silo(script.app(), rounds=ROUNDS, state={})
     silo.train()
     assert silo.notices == [notice]
+    assert silo.codes == (["TrainingStateLost"] if notice == "pruning" else [])
 
 
 def test_a_loader_that_gets_shorter_gives_whole_updates_and_a_notice():
@@ -168,18 +169,6 @@ def after_all_rounds(script):
     return silo
 
 
-@pytest.mark.parametrize(
-    ("read", "notices"),
-    [
-        (lambda module: module.trainer.callback_metrics.get("val_loss", 1.0), ["earlier metric"]),
-        (lambda module: "val_loss" not in module.trainer.callback_metrics, ["earlier metric"]),
-        (lambda module: 1.0, []),
-    ],
-)
-def test_looking_for_a_metric_of_the_last_round_gets_a_notice(read, notices):
-    assert after_all_rounds(weighted_by(read)).notices == notices
-
-
 def test_the_line_for_a_metric_of_the_last_round_gives_the_plain_scripts_weights():
     script = weighted_by(lambda it: 1 / (1 + float(it.current_epoch and it.trainer.callback_metrics["val_loss"])))
     with pytest.raises(KeyError, match="val_loss"):
@@ -191,23 +180,6 @@ def test_the_line_for_a_metric_of_the_last_round_gives_the_plain_scripts_weights
     silo = after_all_rounds(weighted_by(lambda it: 1 / (1 + getattr(it, "last", 0)), on_train_epoch_end=keep))
     silo.assert_equals({name: torch.tensor(values) for name, values in script.plain().items()})
     assert silo.notices == []
-
-
-def test_the_watched_metrics_are_still_the_trainers_own_dict():
-    held = []
-
-    def compare(module):
-        assert module.trainer.callback_metrics is held[-1]
-
-    hooks = {"on_train_start": lambda it: held.append(it.trainer.callback_metrics), "on_train_epoch_end": compare}
-    assert after_all_rounds(with_hooks(Validating, **hooks)).notices == []
-    assert list(map(type, held)) == [dict] * ROUNDS
-
-
-@pytest.mark.parametrize("counter", ["current_epoch", "global_step"])
-def test_a_metric_that_depends_on_a_counter_gets_a_notice(counter):
-    script = with_hooks(Validating, validation_step=lambda it, _: it.log("val_loss", getattr(it, counter)))
-    assert evaluation_notices(after_all_rounds(script)) == [f"{counter} in evaluation"]
 
 
 def test_a_metric_can_follow_the_round_in_a_silo_that_has_not_trained_in_it():

@@ -14,6 +14,7 @@ from torch.utils.data import DataLoader, RandomSampler, WeightedRandomSampler
 
 import umbel
 from umbel.client.initial import InitialError, check_private, make
+from umbel.sdk.api import WrongResult
 from umbel.sdk.gradient_additions import GradientAdditions
 from umbel.server.initial_model import LoadedModel, fitted, read_safetensors
 
@@ -120,8 +121,9 @@ def test_a_strategy_that_assumes_plain_sgd_refuses_other_steps(kind, settings, f
         torch.optim.SGD(model.parameters(), lr=0.1).step()
         getattr(torch.optim, kind)(model.parameters(), **settings).step()
 
-    with pytest.raises(umbel.Unsupported, match=f"uses .*{found}"):
+    with pytest.raises(WrongResult, match=f"uses .*{found}") as raised:
         Silo(federate(Counting, train), gradient_additions=GradientAdditions(plain_rate=0.1)).train()
+    assert raised.value.code.name == "PlainSgdRequired"
 
 
 def test_a_traced_module_trains():

@@ -232,18 +232,6 @@ def with_a_progress_bar():
     return script
 
 
-@pytest.mark.parametrize(
-    ("script", "notice"),
-    [
-        (partial(keras_rate_by_step, lambda callback: 0.1 / callback.params["epochs"]), "total epochs"),
-    ],
-)
-def test_what_is_not_carried_gets_a_notice(script, notice):
-    silo = Silo(script().app(), rounds=ROUNDS, state={})
-    silo.train()
-    assert silo.notices == [notice]
-
-
 @pytest.mark.parametrize("make", [with_a_progress_bar, side_effects_of_a_scheduler_step])
 def test_harmless_hooks_give_the_plain_result_without_a_notice(make):
     silo = Silo((script := make()).app(), rounds=ROUNDS, state={})

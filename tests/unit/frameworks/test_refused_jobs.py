@@ -26,7 +26,7 @@ pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("ignore")]
 SCRIPT = """
 import numpy as np
 import umbel
-from sklearn.linear_model import SGDRegressor
+from sklearn.linear_model import Ridge, SGDRegressor
 from sklearn.neural_network import MLPRegressor
 from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import MinMaxScaler, RobustScaler, StandardScaler
@@ -92,6 +92,11 @@ def manifest(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     yield write
     sys.modules.pop("checked_script", None)
+
+
+def test_an_estimator_without_a_warm_start_fails_before_round_one(manifest, tmp_path):
+    assert umbel.simulate(manifest("of_sklearn(Ridge())", {}), quiet=True).code == "NoWarmStart"
+    assert not (tmp_path / "trained").exists()
 
 
 @pytest.mark.parametrize(("app", "strategy", "line"), REFUSED)

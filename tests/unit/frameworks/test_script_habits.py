@@ -12,6 +12,7 @@ from sklearn.linear_model import LogisticRegression, RidgeClassifier, SGDClassif
 from torch.utils.data import DataLoader
 
 import umbel
+from umbel.sdk.api import WrongResult
 
 from .silo import Silo
 
@@ -117,13 +118,11 @@ def test_fednova_says_if_it_cannot_see_the_steps():
     assert silo.notices == ["local solver", "unseen steps"]  # the default learning rate changes with each step
 
 
-@pytest.mark.parametrize("model", [LogisticRegression(), LogisticRegression(solver="liblinear"), RidgeClassifier()])
-def test_a_fit_gets_a_notice_exactly_if_it_ignores_the_global_model(model):
-    one, other = Silo(sklearn_app(model)), Silo(sklearn_app(model))
-    other.model = {name: array + 5 for name, array in other.model.items()}
-    one.train()
-    other.train()
-    assert ("cold start" in one.notices) == np.array_equal(one.model["coef_"], other.model["coef_"])
+@pytest.mark.parametrize("model", [LogisticRegression(solver="liblinear"), RidgeClassifier()])
+def test_an_estimator_that_ignores_the_global_model_is_refused(model):
+    with pytest.raises(WrongResult) as raised:
+        Silo(sklearn_app(model)).train()
+    assert raised.value.code.name == "NoWarmStart"
 
 
 def test_balanced_class_weights_train_as_in_the_plain_script():

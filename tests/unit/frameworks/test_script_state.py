@@ -12,7 +12,6 @@ import umbel
 from .optimizer_rounds import descend, numbered, trained
 from .silo import Silo
 from .stateful_scripts import count, federated
-from .torch_scripts import Torch
 
 pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("default")]
 
@@ -142,19 +141,3 @@ def test_persistent_workers_are_named_in_the_first_round():
     silo = Silo(federated(data=torch.utils.data.DataLoader([0, 1], num_workers=1, persistent_workers=True)))
     silo.train()
     assert "persistent workers" in silo.notices
-
-
-@pytest.mark.parametrize("freeze", [lambda layer: layer.requires_grad_(False), lambda layer: layer.eval()])
-@pytest.mark.parametrize(("rounds", "notices"), [({2}, ["frozen once"]), ({2, 3}, [])])
-def test_a_layer_that_train_freezes_only_once_is_named_also_after_a_restart(freeze, rounds, notices):
-    class Freezing(Torch):
-        def epoch(self, model, batches, number):
-            if number in rounds:
-                freeze(model.backbone)
-            super().epoch(model, batches, number)
-
-    silo = Silo(Freezing().app(), state={})
-    assert [silo.train() and silo.notices for _ in range(2)] == [[], []]
-    silo.app = Freezing().app()
-    silo.train()
-    assert silo.notices == notices

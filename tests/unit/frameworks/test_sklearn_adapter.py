@@ -13,11 +13,11 @@ from sklearn.decomposition import PCA
 from sklearn.ensemble import RandomForestClassifier
 from sklearn.feature_extraction.text import HashingVectorizer, TfidfVectorizer
 from sklearn.frozen import FrozenEstimator
-from sklearn.linear_model import LinearRegression, LogisticRegression, SGDClassifier
+from sklearn.linear_model import ElasticNet, LogisticRegression, SGDClassifier
 from sklearn.neural_network import MLPClassifier
 from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import MaxAbsScaler, OneHotEncoder, StandardScaler
-from sklearn.svm import SVC, LinearSVC
+from sklearn.svm import SVC
 
 import umbel.sklearn
 from umbel import Buffer, Context, Unsupported
@@ -88,7 +88,7 @@ def test_fit_continues_from_the_received_weights():
 
 
 @pytest.mark.parametrize(("classes", "labels"), [((0, 2, 3), "0, 1"), ((1, 2), "0, 1")])
-@pytest.mark.parametrize("model", [LogisticRegression(), SGDClassifier(), LinearSVC()])
+@pytest.mark.parametrize("model", [LogisticRegression(), SGDClassifier()])
 def test_fit_with_other_classes_than_the_jobs_is_refused(model, classes, labels):
     app = federate(model, classes=classes)
     with pytest.raises(ReturnError, match=f"this silo's labels are {labels}, and the model's classes {classes[0]}, "):
@@ -114,7 +114,7 @@ def test_averaged_sgd_continues_as_in_scikit_learn_alone():
 
 
 def test_a_regressor_has_no_classes():
-    assert trained(federate(LinearRegression(), classes=None))["coef_"].shape == (4,)
+    assert trained(federate(ElasticNet(), classes=None))["coef_"].shape == (4,)
 
 
 @pytest.mark.parametrize(

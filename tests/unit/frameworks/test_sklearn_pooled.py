@@ -13,11 +13,10 @@ from safetensors.numpy import load_file, save_file
 from scipy.special import softmax
 from sklearn.base import clone
 from sklearn.impute import SimpleImputer
-from sklearn.linear_model import LogisticRegression, Ridge, RidgeClassifier, SGDClassifier
+from sklearn.linear_model import ElasticNet, LogisticRegression, SGDClassifier
 from sklearn.neural_network import MLPClassifier
 from sklearn.pipeline import make_pipeline, make_union
 from sklearn.preprocessing import MaxAbsScaler, MinMaxScaler, RobustScaler, StandardScaler
-from sklearn.svm import LinearSVC
 
 import umbel
 import umbel.sklearn
@@ -57,7 +56,7 @@ class Result(NamedTuple):
 
 
 def fedavg(model, silos, rounds, absent=lambda number: (), private=(), **options):
-    """Returns the model after so many rounds of FedAvg, and the notices."""
+    """Returns the model after so many rounds of FedAvg, and the notices or their codes."""
     apps = [federate(model, data, **options) for data in silos]
     notices = set()
     states = [{} for _ in silos]
@@ -68,7 +67,7 @@ def fedavg(model, silos, rounds, absent=lambda number: (), private=(), **options
         for index in present:
             ctx = make_context(round=number, rounds=rounds, state=states[index], local_parameters=private)
             updates.append(apps[index].fit({name: array.copy() for name, array in arrays.items()}, ctx).parameters)
-            notices |= {remark.text for remark in call_of(ctx).report.remarks}
+            notices |= {remark.code.name if remark.code else remark.text for remark in call_of(ctx).report.remarks}
         sizes = [len(silos[index][1]) for index in present]
         arrays = {name: np.asarray(np.average([it[name] for it in updates], 0, sizes)) for name in arrays}
     return Result(arrays, notices)
@@ -199,16 +198,18 @@ def test_a_job_keeps_the_scale_of_the_model_that_it_starts_from():
 def test_a_model_of_an_earlier_release_keeps_its_scale(tmp_path):
     model = make_pipeline(StandardScaler(), SGDClassifier())
     earlier = {name: it for name, it in fedavg(model, WARDS, 1).arrays.items() if "pooled" not in name}
-    update = federate(model, WARDS[0]).fit(dict(earlier), Context(round=2)).parameters
+    ctx = Context(round=2)
+    update = federate(model, WARDS[0]).fit(dict(earlier), ctx).parameters
+    assert not call_of(ctx).report.remarks
     assert update.keys() == earlier.keys()
     assert (update["standardscaler.scale_"] == earlier["standardscaler.scale_"]).all()
     assert (loaded(model, earlier, tmp_path)[0].scale_ == earlier["standardscaler.scale_"]).all()
 
 
-def test_a_scale_that_is_only_averaged_gets_a_notice():
+def test_a_scale_that_is_only_averaged_fails_the_job():
     model = make_pipeline(StandardScaler(), SGDClassifier())
     (notice,) = fedavg(model, WARDS, 2, train=lambda model, data: clone(model).fit(*data)).notices
-    assert "the pipeline that is passed to `train`" in notice
+    assert notice == "StatisticsNotPooled"
 
 
 @pytest.mark.parametrize(
@@ -321,7 +322,7 @@ def labeled(classes, without=()):
 @pytest.mark.parametrize("count", [3, 4])
 @pytest.mark.parametrize(
     "model",
-    [LogisticRegression, LinearSVC(fit_intercept=False), RidgeClassifier(), SGDClassifier(alpha=0.01, random_state=0)],
+    [LogisticRegression, LogisticRegression(fit_intercept=False), SGDClassifier(alpha=0.01, random_state=0)],
     ids=str,
 )
 def test_a_silo_may_lack_a_class(model, count, tmp_path):
@@ -330,7 +331,7 @@ def test_a_silo_may_lack_a_class(model, count, tmp_path):
     found, test = loaded(model, arrays, tmp_path, classes=classes), labeled(count)
     pooled = clone(found).fit(*map(np.concatenate, zip(*silos, strict=True)))
     assert found.score(*test) > pooled.score(*test) - 0.02
-    assert all("ignores the global model" in notice for notice in notices)
+    assert not notices
 
 
 def test_softmax_rows_are_those_of_the_smaller_model_and_the_missing_one_is_kept():
@@ -342,17 +343,25 @@ def test_softmax_rows_are_those_of_the_smaller_model_and_the_missing_one_is_kept
     assert rows.sum(axis=0) == pytest.approx(received["coef_"].sum(axis=0))
 
 
-def test_a_silo_of_one_class_keeps_the_weights_and_says_so():
+def test_a_silo_of_one_class_fails_the_job():
     arrays, (notice,) = fedavg(LogisticRegression(), [labeled(2, [0])], 1, classes=list("ab"))
     assert not arrays["coef_"].any()
-    assert "a single class" in notice
+    assert notice == "SingleClass"
+
+
+def test_one_batch_of_a_single_class_does_not_fail_the_job():
+    def train(model, data):
+        model.fit(*data)
+        model.fit(*labeled(2, [0]))
+
+    assert not fedavg(LogisticRegression(), [labeled(2)], 1, classes=list("ab"), train=train).notices
 
 
 def test_partial_fit_is_only_advised_where_it_exists():
     with pytest.raises(ReturnError, match="call `partial_fit`"):
         fedavg(SGDClassifier(average=True), [labeled(3, [0])], 1, classes=list("abc"))
     with pytest.raises(ReturnError, match="list the labels of all silos"):
-        fedavg(LinearSVC(), [labeled(3)], 1, classes=list("ab"))
+        fedavg(LogisticRegression(), [labeled(3)], 1, classes=list("ab"))
 
 
 @pytest.mark.parametrize(
@@ -360,7 +369,7 @@ def test_partial_fit_is_only_advised_where_it_exists():
     [
         (make_pipeline(StandardScaler(), MLPClassifier((5, 3), max_iter=5, random_state=0)), {}),
         (make_pipeline(MinMaxScaler(), SGDClassifier(average=True, random_state=0)), {}),
-        (lambda: make_pipeline(StandardScaler(), Ridge()), {"classes": None}),
+        (lambda: make_pipeline(StandardScaler(), ElasticNet()), {"classes": None}),
     ],
 )
 def test_a_loaded_model_predicts_as_the_trained_one(model, shape, tmp_path):

@@ -64,22 +64,6 @@ def test_a_function_that_gets_the_model_is_not_called_before_round_1():
     assert calls == []
 
 
-@pytest.mark.parametrize(("missed", "notices"), [(0, []), (1, ["missed start"])])
-def test_a_silo_says_if_its_callbacks_never_see_step_0(missed, notices):
-    from transformers import TrainerCallback
-
-    def trainer(model, data):
-        made = HuggingFace("linear").trainer(model, data)
-        made.add_callback(type("Own", (TrainerCallback,), {}))
-        return made
-
-    silo = Silo(hugging_face(trainer), rounds=ROUNDS, state={})
-    silo.round += missed
-    for _ in range(2):
-        silo.train()
-    assert silo.notices == notices
-
-
 @pytest.mark.parametrize(
     ("settings", "notices"),
     [
@@ -173,11 +157,6 @@ def kept_inside_torch():
     return umbel.torch.federate(script.module, lambda m, b: script.trainer(1).fit(m, b), unused, lambda: (LOADER, None))
 
 
-def unfreezing_with_the_context():
-    script = scripts.with_callback(HuggingFace, scripts.Unfreezing)
-    return hugging_face(lambda model, data, ctx: script.trainer(model, data))
-
-
 def a_cycle_in_each_round():
     cycle = {"schedules": [(partial(torch.optim.lr_scheduler.OneCycleLR, max_lr=0.1, total_steps=6), "step")]}
     return scripts.with_hooks(Lightning, cycle, automatic_optimization=False, training_step=scripts.manual_step).app()
@@ -190,7 +169,6 @@ NOTICES = {
     "part of an epoch": lambda: Lightning(schedules=[(HALVING, "epoch")], max_steps=4).app(),
     "own accumulation": lambda: Lightning(at_epoch_start=scripts.accumulate, max_steps=6).app(),
     "own schedule": a_cycle_in_each_round,
-    "own counters": unfreezing_with_the_context,
     "kept Counting": kept_inside_torch,
 }
 

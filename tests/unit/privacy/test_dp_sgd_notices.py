@@ -57,7 +57,7 @@ def without_the_rare_class():
 )
 def test_a_loss_that_means_something_else_for_one_example_gets_a_notice(given, expected):
     silo = declared(**given)
-    assert silo.check().split("; warning: ")[1:] == [it.text for it in expected[:1]]
+    assert silo.check().split("; warning: ")[1:] == [it.code.message if it.code else it.text for it in expected[:1]]
     silo.fit()
     assert list(silo.counter.report.remarks) == expected
 
@@ -110,16 +110,13 @@ app = umbel.torch.federate_loss(
 """
 
 
-def test_a_simulation_shows_the_notices(tmp_path, monkeypatch, capsys):
+def test_they_fail_a_simulation(tmp_path, monkeypatch):
     (tmp_path / "all_missing.py").write_text(CLIENT)
     monkeypatch.chdir(tmp_path)
     privacy = {"differentialPrivacy": {"unit": "Example", "epsilon": 8, "delta": 1e-5, "clip": 1}}
     metrics = [{"name": "accuracy", "min": 0, "max": 1}]
     job = umbel.Job("all_missing:app", rounds=1, silos=3, privacy=privacy, metrics=metrics)
-    umbel.simulate(job, out=tmp_path / "out", quiet=True)
-    shown = capsys.readouterr().err
-    assert "this silo's update is only noise" in shown
-    assert "accuracy is 1 on all held-out data, but 0 as a mean" in shown
+    assert umbel.simulate(job, out=tmp_path / "out", quiet=True).code == "ExamplesNotFinite"
 
 
 def balanced(model, batches):

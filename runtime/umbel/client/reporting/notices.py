@@ -27,12 +27,6 @@ ROUND = "round"  # the silo's work was lost, and a change of the manifest could 
 PRIVACY = "privacy"  # the noise of the user's code protects less than it claims
 DEBUG = "debug"  # a breakpoint was passed over, since nobody can type there
 
-NEW_PROCESS = (
-    "a new process continues the training, so global variables and other objects that Umbel does not save start "
-    "over; if the result depends on such an object, keep it in ctx.state, or declare it with umbel.torch.federate(…, "
-    "keep=[…])"
-)
-
 
 class Notice(NamedTuple):
     """One line for the people of a silo. ``about`` is the same for all notices about one problem, in every silo."""

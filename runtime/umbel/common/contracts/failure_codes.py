@@ -150,3 +150,59 @@ MONITORED_WITHHELD: Final = _define(
 # ---- the length of a script
 
 # ---- frameworks
+
+TRAINING_STATE_LOST: Final = _define(
+    "TrainingStateLost",
+    "the training depends on state that `federate` cannot carry over rounds and restarts",
+    "make the change that `umbel simulate` or the silo's log names, or run the training as a script",
+)
+PARAMETER_OUTSIDE_MODEL: Final = _define(
+    "ParameterOutsideModel",
+    "an optimizer trains a parameter outside the model, which would differ between the silos",
+    "make it part of the model, and list it in spec.model.localParameters if it should stay in the silo",
+)
+STATISTICS_NOT_POOLED: Final = _define(
+    "StatisticsNotPooled",
+    "a scaler or Normalization layer would get the mean of the silos' statistics, not those of the pooled data",
+    "give it fixed values, or list it in spec.model.localParameters",
+)
+PLAIN_SGD_REQUIRED: Final = _define(
+    "PlainSgdRequired",
+    "the strategy is correct only for SGD without momentum, at the constant learning rate in spec.strategy.parameters",
+    "train with that optimizer, or set spec.strategy.name to FedAvg",
+)
+STRATEGY_TERM_IGNORED: Final = _define(
+    "StrategyTermIgnored",
+    "the client trains without the term that the strategy adds to the gradients",
+    "create umbel.Proximal in `fit` or `fit_many`, and add its `gradient` to yours",
+)
+STRATEGY_STATE_LOST: Final = _define(
+    "StrategyStateLost",
+    "a silo has lost the state that the strategy's sums at the server still include, which would bias the model",
+    "start a new job with the last model as spec.model.initial, and without continueFrom",
+)
+NO_WARM_START: Final = _define(
+    "NoWarmStart",
+    "the estimator's `fit` ignores the global model, so the result would be the mean of the silos' separate fits",
+    "use SGDRegressor(), SGDClassifier() or LogisticRegression(max_iter=5)",
+)
+SINGLE_CLASS: Final = _define(
+    "SingleClass",
+    "the estimator's `fit` got labels of a single class, so the model would lack this silo's data",
+    "use SGDClassifier, and call `partial_fit` with `classes`",
+)
+CLASS_WEIGHTS_CANCEL: Final = _define(
+    "ClassWeightsCancel",
+    "the class weights in `loss` have no effect, because the mean over one example divides by that example's weight",
+    'write `cross_entropy(…, weight=…, reduction="sum")`',
+)
+LOSS_COMPARES_EXAMPLES: Final = _define(
+    "LossComparesExamples",
+    "`loss` has a gradient for a batch but none for a single example, so the model learns nothing from the data",
+    "with `federate_loss` or DP-SGD, use no loss that compares examples (Cox, contrastive, ranking)",
+)
+EXAMPLES_NOT_FINITE: Final = _define(
+    "ExamplesNotFinite",
+    "the gradients or metrics of some examples are not finite, so the result would lack those examples",
+    "remove NaN from the data, and any logarithm of zero or division by zero from the loss",
+)

@@ -13,6 +13,8 @@ from typing import Any
 import jax
 import numpy as np
 
+from umbel.common.contracts import failure_codes
+from umbel.common.contracts.failure_codes import FailureCode
 from umbel.frameworks.inferred.script_variables import ScriptVariable, script_variables
 from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark
@@ -31,7 +33,9 @@ class OptaxStates:
     @contextlib.contextmanager
     def training(self, state: dict[str, Any], ctx: Context) -> Iterator[None]:
         for name in self._of_evaluate:
-            _give_up(name, "`evaluate` changes it; change it only in `train`", state, ctx)
+            _give_up(
+                name, "`evaluate` changes it; change it only in `train`", state, ctx, failure_codes.TRAINING_STATE_LOST
+            )
         with self._in_place(state) as given:
             yield
             for name, (value, _) in self._found(given).items():
@@ -84,11 +88,11 @@ def _differs(value: Any, leaves: list[Any]) -> bool:
     return list(map(id, jax.tree_util.tree_leaves(value))) != list(map(id, leaves))
 
 
-def _give_up(name: str, reason: str, state: dict[str, Any], ctx: Context) -> None:
+def _give_up(name: str, reason: str, state: dict[str, Any], ctx: Context, code: FailureCode | None = None) -> None:
     for stale in [key for key in state if key.startswith(f"{name}/")]:
         del state[stale]
     text = f"{name} is lost on restart, and shared between simulated silos, because {reason}"
-    call_of(ctx).report.add(Remark(f"state {name}", text))
+    call_of(ctx).report.add(Remark(f"state {name}", text, code))
 
 
 def _is_state(value: Any, plain: bool) -> bool:

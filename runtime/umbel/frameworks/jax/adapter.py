@@ -16,11 +16,9 @@ from umbel.frameworks.common.returned import split_model_and_metrics
 from umbel.frameworks.inferred.optax_states import OptaxStates
 from umbel.sdk.adapter_state import adapter_state
 from umbel.sdk.api import Buffer, Client, ReturnError, Update
-from umbel.sdk.context import Context, call_of
+from umbel.sdk.context import Context
 from umbel.sdk.model_file import ModelFile, Unloaded
-from umbel.sdk.reported_metrics import Remark
 from umbel.sdk.seeding import seed_globals, sequence
-from umbel.sdk.solver_check import is_normalized
 
 BUFFER_COLLECTIONS = {"batch_stats", "opt_state"}  # in Flax
 ARRAYS = (jax.Array, np.ndarray, np.generic)
@@ -154,8 +152,6 @@ class JaxAdapter(Adapter):
 
     def _fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
         refuse_proximal(ctx)
-        if is_normalized(ctx):
-            call_of(ctx).report.add(_unchecked_solver_notice(ctx))
         self._get_template(ctx)  # `initial` may make the optimizer's state
         with self._optimizers.training(self._state, ctx):
             return self._train_epochs(parameters, ctx)
@@ -207,22 +203,6 @@ class JaxAdapter(Adapter):
             seed_globals(ctx.seed, ctx.round, ctx.silo)  # `initial` may have used numpy's generator
             self._template = _leaves_by_name(tree), jax.tree_util.tree_structure(tree)
         return self._template
-
-
-def _unchecked_solver_notice(ctx: Context) -> Remark:
-    """Returns a notice that names the optimizer that FedNova assumes.
-
-    An optimizer of JAX is any function of arrays, so there are no settings to compare with FedNova's.
-    """
-    line = "optax.sgd(rate), without momentum"
-    momentum = ctx.strategy_parameters.get("momentum")
-    if momentum:
-        line = f"optax.sgd(rate, momentum={momentum:g}), with a new state once in each round"
-    return Remark(
-        "unchecked solver",
-        "Umbel cannot check a JAX optimizer, and FedNova misweights silos that take unequal numbers of steps unless it "
-        f"equals {line}, as spec.strategy.parameters.momentum declares; with Adam, write `strategy: {{name: FedAvg}}`",
-    )
 
 
 def _build_tree(initial: Any, seed: int) -> Any:

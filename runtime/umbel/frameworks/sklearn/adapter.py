@@ -9,30 +9,21 @@ from typing import Any
 
 import numpy as np
 
+from umbel.common.contracts import failure_codes
 from umbel.frameworks.common.adapter import Adapter, Evaluate, Steps, Train, refuse_proximal, until_deadline
 from umbel.frameworks.common.arguments import gets_context, takes_context
 from umbel.frameworks.common.examples import Count, ExamplesOf, Loader
 from umbel.frameworks.common.model_builder import ModelBuilder
 from umbel.frameworks.common.returned import split_model_and_metrics
 from umbel.frameworks.sklearn import columns, fitted_state, missing_classes, scalers
-from umbel.frameworks.sklearn.estimators import Estimators, check_solver, lacks_warm_start, warn_of_schedule_resets
+from umbel.frameworks.sklearn.estimators import Estimators, check_solver, require_warm_start, warn_of_schedule_resets
 from umbel.sdk.api import Buffer, Client, ReturnError, Update
 from umbel.sdk.context import Context, call_of
 from umbel.sdk.model_file import ModelFile, ModelFileError
 from umbel.sdk.reported_metrics import Remark
 
-ONE_CLASS = Remark(
-    "one class",
-    "`fit` got labels of a single class, from which it can learn nothing, so it kept the weights; "
-    "SGDClassifier learns from them by `partial_fit` with `classes`",
-)
+ONE_CLASS = Remark("one class", "", failure_codes.SINGLE_CLASS, of_data=True)
 SGD_STEPS = "sgd/t_"  # in the silo's state, so that `partial_fit` continues its schedule; `fit` resets it anyway
-COLD_START = Remark(
-    "cold start",
-    "this estimator's `fit` ignores the global model, so each round only averages the silos' separate fits; write "
-    "`rounds: {total: 1}` unless a scaler needs more, or learn from round to round with SGDRegressor(), "
-    "SGDClassifier() or LogisticRegression(max_iter=5)",
-)
 
 
 def federate(
@@ -201,6 +192,7 @@ class SklearnAdapter(Adapter, ModelBuilder):
 
     def check_model(self, job: Context, zeros: Collection[str] | None = None) -> None:
         model = self._estimators.allocate(self._same_context(Context(config=job.config, seed=job.seed, data=job.data)))
+        require_warm_start(fitted_state.final_step(model))
         if self._pool_scalers:
             # The check asks only which arrays the initial model has set, so ones stand in for their values.
             arrays = fitted_state.get_arrays(model)
@@ -227,6 +219,7 @@ class SklearnAdapter(Adapter, ModelBuilder):
         if self._pool_scalers:
             scalers.check_poolable(model, ctx)
             scalers.prepare_for_training(model, parameters, call_of(ctx).local_parameters, ctx.round)
+        require_warm_start(predictor)
         check_solver(predictor, ctx)
         missing_classes.patch_fit(predictor)
         if not ctx.data.features:
@@ -254,10 +247,8 @@ class SklearnAdapter(Adapter, ModelBuilder):
         fitted = fitted_state.final_step(model)  # not `predictor`, if `train` has returned a new model
         if fitted_state.has_decaying_rate(fitted):
             self._state[SGD_STEPS] = np.asarray(fitted.t_)
-        if missing_classes.had_one_class(predictor):
+        if missing_classes.had_one_class(predictor) and not call_of(ctx).counter.stopped:
             call_of(ctx).report.add(ONE_CLASS)
-        if lacks_warm_start(predictor):
-            call_of(ctx).report.add(COLD_START)
         arrays = {name: array for name, array in fitted_state.get_arrays(model).items() if name in parameters}
         arrays |= self._collect_statistics(model, parameters, ctx)
         return Update({name: _reshape_like(array, parameters[name]) for name, array in arrays.items()}, metrics)
@@ -270,7 +261,7 @@ class SklearnAdapter(Adapter, ModelBuilder):
         call_of(ctx).report.add(*scalers.record_round(model, parameters, ctx.round, self._state))
         buffers = scalers.compute_contributions(model, parameters, ctx.round, self._state, factor)
         if self._pool_scalers:
-            call_of(ctx).report.add(*scalers.report_unpooled(model, call_of(ctx).local_parameters))
+            call_of(ctx).report.add(*scalers.report_unpooled(model, parameters, call_of(ctx).local_parameters))
         if ctx.round == ctx.rounds:
             call_of(ctx).report.add(*scalers.report_unconverged(model, parameters, self._state))
         return buffers
@@ -294,9 +285,7 @@ class SklearnAdapter(Adapter, ModelBuilder):
         elif hasattr(predictor, "partial_fit"):
             remedy = "if some are missing here, call `partial_fit` with `classes` instead of `fit`"
         else:
-            remedy = (
-                "a silo may lack classes if it fits the linear classifier that is passed to `train`, such as LinearSVC"
-            )
+            remedy = "a silo may lack classes if it fits the linear classifier that is passed to `train`"
         raise ReturnError(
             f"this silo's labels are {_abbreviate(labels)}, and the model's classes {_abbreviate(classes)}; {remedy}"
         ) from error

@@ -12,20 +12,24 @@ from sklearn.base import clone
 from sklearn.linear_model import SGDClassifier, SGDRegressor
 from sklearn.neural_network import MLPClassifier, MLPRegressor
 
+from umbel.common.contracts import failure_codes
 from umbel.frameworks.common.arguments import build
 from umbel.frameworks.inferred.unsaved_values import noticing
 from umbel.frameworks.sklearn import columns, fitted_state
-from umbel.sdk.api import Unsupported
+from umbel.sdk.api import Unsupported, WrongResult
 from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark
 from umbel.sdk.solver_check import SolverCheck, SolverSettings
 
 
-def lacks_warm_start(estimator: Any) -> bool:
-    """Whether this is an estimator of scikit-learn's own that cannot continue from given weights."""
+def require_warm_start(estimator: Any) -> None:
+    """Raises WrongResult for an estimator of scikit-learn's own that cannot continue from given weights."""
     if not type(estimator).__module__.startswith("sklearn.") or hasattr(estimator, "partial_fit"):
-        return False
-    return not getattr(estimator, "warm_start", False) or getattr(estimator, "solver", None) == "liblinear"
+        return
+    if getattr(estimator, "solver", None) == "liblinear":
+        raise WrongResult(failure_codes.NO_WARM_START, 'solver="liblinear"')
+    if not getattr(estimator, "warm_start", False):
+        raise WrongResult(failure_codes.NO_WARM_START, type(estimator).__name__)
 
 
 def check_solver(estimator: Any, ctx: Context) -> None:

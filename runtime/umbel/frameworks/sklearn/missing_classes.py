@@ -13,20 +13,12 @@ from typing import Any
 import numpy as np
 from sklearn import linear_model
 from sklearn.base import clone
-from sklearn.discriminant_analysis import LinearDiscriminantAnalysis
-from sklearn.svm import LinearSVC
 
 from umbel.frameworks.sklearn.fitted_state import uses_averaged_sgd
 
-SOFTMAX = (linear_model.LogisticRegression, LinearDiscriminantAnalysis)
-ONE_VS_REST = (
-    linear_model.SGDClassifier,
-    linear_model.Perceptron,
-    linear_model.RidgeClassifier,
-    linear_model.RidgeClassifierCV,
-    LinearSVC,
-)
-SINGLE_CLASS = "_umbel_single_class"  # the attribute of a classifier whose `fit` had nothing to learn
+SOFTMAX = (linear_model.LogisticRegression,)
+ONE_VS_REST = (linear_model.SGDClassifier, linear_model.Perceptron)
+SINGLE_CLASS = "_umbel_single_class"  # a classifier's attribute: whether each `fit` so far had only one class
 
 
 def patch_fit(classifier: Any) -> None:
@@ -36,17 +28,18 @@ def patch_fit(classifier: Any) -> None:
 
 
 def had_one_class(classifier: Any) -> bool:
-    return SINGLE_CLASS in vars(classifier)
+    """Whether `fit` was called, and never had anything to learn."""
+    return bool(vars(classifier).get(SINGLE_CLASS))
 
 
 def _fit(classifier: Any, X: Any, y: Any, *arguments: Any, **options: Any) -> Any:
     """Trains the rows of the classes in ``y``. The arguments have scikit-learn's names, which a script may use."""
     labels = np.unique(y)
+    vars(classifier)[SINGLE_CLASS] = len(labels) < 2 and vars(classifier).get(SINGLE_CLASS, True)
     # Multi-label targets, all classes, and unknown labels are left to scikit-learn.
     if np.squeeze(y).ndim > 1 or not set(labels.tolist()) < set(classifier.classes_.tolist()):
         return type(classifier).fit(classifier, X, y, *arguments, **options)
     if len(labels) < 2:
-        setattr(classifier, SINGLE_CLASS, True)
         return classifier
     present = np.isin(classifier.classes_, labels)
     softmax = isinstance(classifier, SOFTMAX)

@@ -15,6 +15,7 @@ from typing import Any
 
 import numpy as np
 
+from umbel.common.contracts import failure_codes
 from umbel.frameworks.sklearn.fitted_state import FREEZE_REMEDY, iter_scaler_arrays, list_steps
 from umbel.frameworks.sklearn.statistics import Extremes, Floats, Moments, Statistics, statistics_for
 from umbel.sdk.api import Unsupported
@@ -154,15 +155,16 @@ def record_round(model: Any, parameters: Mapping[str, Any], round_: int, silo_st
     return remarks
 
 
-def report_unpooled(model: Any, private: Sequence[str]) -> Iterator[Remark]:
-    """Yields a notice for each step of a trained model whose arrays are only the mean of the silos' own."""
+def report_unpooled(model: Any, received: Mapping[str, Any], private: Sequence[str]) -> Iterator[Remark]:
+    """Yields a failure for each step of a trained model whose arrays would be only the mean of the silos' own."""
     for prefix, step in list_steps(model)[:-1]:
-        shared = [name for name, _ in iter_scaler_arrays(step) if not matches(prefix + name, private)]
-        if not shared or COLLECTED in vars(step) or getattr(step, "strategy", "") == "constant":
+        shared = {prefix + name: it for name, it in iter_scaler_arrays(step) if not matches(prefix + name, private)}
+        if all(np.array_equal(array, received.get(name, array), equal_nan=True) for name, array in shared.items()):
+            continue
+        if COLLECTED in vars(step) or getattr(step, "strategy", "") == "constant":
             continue
         remedy = "train the pipeline that is passed to `train`" if statistics_for(step) else FREEZE_REMEDY
-        text = f"{type(step).__name__} gets the mean of what each silo learns, which can be far from the pooled data's"
-        yield Remark(f"{prefix} mean", f"{text}; {remedy}")
+        yield Remark(f"{prefix} mean", f"{type(step).__name__}; {remedy}", failure_codes.STATISTICS_NOT_POOLED)
 
 
 def report_unconverged(model: Any, parameters: Mapping[str, Any], silo_state: Mapping[str, Any]) -> Iterator[Remark]:

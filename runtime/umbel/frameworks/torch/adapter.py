@@ -259,7 +259,13 @@ class TorchAdapter(Adapter, ModelBuilder):
         optimizers = self._optimizers(ctx)
         rehearse = partial(self._rehearse, parameters, ctx)
         with (
-            optimizers.carried(self._state, ctx, rehearse, shared=self._client_token is not None),
+            optimizers.carried(
+                self._state,
+                ctx,
+                rehearse,
+                shared=self._client_token is not None,
+                declared=self._variables.declared_tensors(),
+            ),
             OptimizerSteps(
                 module=module,
                 mu=mu,
@@ -278,7 +284,6 @@ class TorchAdapter(Adapter, ModelBuilder):
                 gradient_scope = optimizers.accumulating(self._state, ctx) if dp_sgd is None else dp_sgd.epoch(module)
                 with (
                     contextlib.nullcontext() if self._uses_trainer else gradient_scope,
-                    self._script_state(ctx).epoch(self._state, ctx),
                     inner_optimizer.carry_state(module, self._state, ctx, bool(optimizers)),
                 ):
                     metrics = self._train_epoch(module, epoch, steps, ctx)

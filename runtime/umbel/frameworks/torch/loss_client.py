@@ -131,7 +131,10 @@ class LossClient(TorchAdapter):
         training = self._new_training(ctx)
         training.try_loss()
         return "; warning: ".join(
-            [str(training.noise), *(remark.text for remark in training.compare_with_batches(ctx))]
+            [
+                str(training.noise),
+                *(remark.code.message if remark.code else remark.text for remark in training.compare_with_batches(ctx)),
+            ]
         )
 
     def _check_privacy_terms(self, ctx: Context) -> None:

@@ -19,7 +19,8 @@ from typing import Any
 import torch
 from torch.optim.optimizer import register_optimizer_step_post_hook, register_optimizer_step_pre_hook
 
-from umbel.sdk.api import Unsupported
+from umbel.common.contracts import failure_codes
+from umbel.sdk.api import WrongResult
 from umbel.sdk.context import Context
 from umbel.sdk.solver_check import SolverCheck, SolverSettings
 
@@ -30,7 +31,7 @@ def _require_plain_sgd(optimizer: torch.optim.Optimizer, rate: float) -> None:
     The strategy derives the mean gradient from the model's change, which is wrong for any other kind of step.
 
     Raises:
-        Unsupported: The optimizer makes another kind of step.
+        WrongResult: The optimizer makes another kind of step.
     """
     groups = optimizer.param_groups
     if not isinstance(optimizer, torch.optim.SGD):
@@ -41,10 +42,8 @@ def _require_plain_sgd(optimizer: torch.optim.Optimizer, rate: float) -> None:
         mismatch = f"the learning rate {wrong_rates[0]:g}"
     else:
         return
-    raise Unsupported(
-        f"the strategy assumes plain SGD with the learning rate of spec.strategy.parameters, but the training uses "
-        f"{mismatch}; write torch.optim.SGD(…, lr={rate:g}) without a schedule, or change the strategy"
-    )
+    detail = f"the training uses {mismatch}; write torch.optim.SGD(…, lr={rate:g})"
+    raise WrongResult(failure_codes.PLAIN_SGD_REQUIRED, detail)
 
 
 def _read_solver_settings(optimizer: torch.optim.Optimizer, group: Mapping[str, Any]) -> SolverSettings:

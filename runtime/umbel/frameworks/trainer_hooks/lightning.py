@@ -20,6 +20,7 @@ from weakref import WeakKeyDictionary
 
 import numpy as np
 
+from umbel.common.contracts import failure_codes
 from umbel.frameworks.common import trainers
 from umbel.frameworks.inferred import trainer_state
 from umbel.frameworks.inferred.lightning.epochs import Epochs, Position
@@ -31,7 +32,6 @@ from umbel.frameworks.inferred.lightning.outside_trainer import (
     ReloadedLoader,
     UnsavedChanges,
 )
-from umbel.frameworks.inferred.lightning.stale_reads import EarlierMetrics
 from umbel.sdk.context import Context, call_of
 from umbel.sdk.loaders import length_of, may_be_ordered
 from umbel.sdk.reported_metrics import Remark
@@ -48,6 +48,7 @@ PRUNING = Remark(
     "pruning",
     "the masks of ModelPruning do not persist across rounds, so pruned weights grow back and the amounts do not add "
     "up; prune the job's final model instead, with torch.nn.utils.prune",
+    failure_codes.TRAINING_STATE_LOST,
 )
 OTHER_LENGTH = Remark(
     "reloaded length",
@@ -287,7 +288,6 @@ class RoundHooks:
             *(AddedParameters(module, index, self.undo, state, ctx) for index in optimizer_indices),
             *filter(None, [self._accumulation]),
             UnsavedChanges(module, state, ctx),
-            EarlierMetrics(trainer, self.undo, state, ctx),
             ReloadedLoader(timeline, state, ctx),
         ]
 

@@ -18,36 +18,10 @@ from umbel.frameworks.inferred.keras.kept_callbacks import (
     begins_again,
     is_progress_bar,
 )
-from umbel.frameworks.inferred.keras.keras_steps import ignoring_reads
-from umbel.sdk.context import Context, call_of
-from umbel.sdk.reported_metrics import Remark
+from umbel.sdk.context import Context
 
 STEPS = "iterations"  # the key of the job's step count in the silo's state
 HOOKS = [f"on_{part}_{end}" for part in ("epoch", "batch", "train_batch") for end in ("begin", "end")]
-OWN_ITERATIONS = Remark(
-    "own iterations",
-    "`train` takes ctx, so optimizer.iterations, which a callback reads, starts at 0 in each round; add the steps of "
-    "the earlier rounds, or use a LearningRateSchedule",
-)
-TOTAL_EPOCHS = Remark(
-    "total epochs",
-    'a callback reads self.params["epochs"], which is the end of this `fit` and not of the job; if a schedule depends '
-    "on it, give the callback the job's number of epochs",
-)
-
-
-class FitParameters(dict[str, Any]):
-    """A callback's ``params`` dict, which records whether the number of epochs was read."""
-
-    epochs_read = False
-
-    def __getitem__(self, name: str) -> Any:
-        self.epochs_read |= name == "epochs"
-        return super().__getitem__(name)
-
-    def get(self, name: str, default: Any = None) -> Any:
-        self.epochs_read |= name == "epochs"
-        return super().get(name, default)
 
 
 class JobCounters:
@@ -57,7 +31,7 @@ class JobCounters:
         optimizer: The optimizer that the factory has compiled, or None.
         state: The silo's state, which carries the step count between rounds.
         knows_round: Whether ``train`` receives the context, and so may already account for earlier rounds. If so,
-            the count is left unchanged, and reading it produces a remark.
+            the count is left unchanged.
         kept: The callbacks that were created outside ``train``, whose attributes are carried over between rounds.
     """
 
@@ -71,7 +45,6 @@ class JobCounters:
         self._knows_round = knows_round
         self._earlier_steps = int(state[STEPS]) - self._steps() if STEPS in state else 0
         self._in_hook = False
-        self._iterations_read = False
         self._had_callbacks = False
 
     @contextlib.contextmanager
@@ -86,15 +59,9 @@ class JobCounters:
                     _wrap(callback, "on_train_begin", functools.partial(self._check_train_begin, callback), undo)
                 else:
                     undo.enter_context(begins_again(callback, self._ctx))
-                _wrap(callback, "set_params", lambda method, params: method(FitParameters(params)), undo)
-                # `ignoring_reads` keeps `keras_steps` from reporting a hook's reads as those of a restarted count.
                 for name in (name for name in HOOKS if overrides(callback, name)):
-                    _wrap(callback, name, functools.partial(ignoring_reads, self._call_hook), undo)
+                    _wrap(callback, name, self._call_hook, undo)
             yield
-        if any(getattr(getattr(callback, "params", None), "epochs_read", False) for callback in callbacks):
-            call_of(self._ctx).report.add(TOTAL_EPOCHS)
-        if self._iterations_read and self._knows_round:
-            call_of(self._ctx).report.add(OWN_ITERATIONS)
         self._had_callbacks |= bool(callbacks)
 
     def store(self) -> None:
@@ -127,7 +94,6 @@ class JobCounters:
 
     def _iterations(self, original: Callable[[Any], Any], optimizer: Any) -> Any:
         round_steps = original(optimizer)
-        self._iterations_read |= optimizer is self._optimizer
         if optimizer is not self._optimizer or self._knows_round:
             return round_steps
         return keras.Variable(round_steps + self._earlier_steps, dtype="int", trainable=False, name="iteration")

@@ -23,7 +23,6 @@ from umbel.frameworks.inferred.keras.kept_callbacks import (
     KeptCallbacks,
     is_own,
 )
-from umbel.frameworks.inferred.keras.keras_steps import READ
 from umbel.frameworks.inferred.keras.other_optimizers import inner
 from umbel.sdk.api import Unsupported
 from umbel.sdk.context import Context, call_of
@@ -35,31 +34,14 @@ EPOCHS = "epochs"
 RATE = "learning_rate"
 CHANGED_RATE = "changed_rate"  # the learning rate as it was compiled, and as a callback of the script's own has left it
 TRAINS_RATE = "rate_of_train"  # the learning rate that `train` itself has set last
-OWN_EPOCHS = Remark(
-    "own epochs",
-    "`train` takes ctx, so Umbel does not adjust the epochs that its callbacks see, and they start at 0 in each "
-    "`fit`; for one epoch per round, write fit(…, initial_epoch=ctx.round - 1, epochs=ctx.round)",
-)
-CONTINUED = Remark(
-    "continued epochs",
+CONTINUED = (
     "the epochs that callbacks see continue across rounds, as in one long `fit`; if a schedule is meant to restart "
-    "in each round, write fit(…, initial_epoch=0)",
+    "in each round, write fit(…, initial_epoch=0)"
 )
 AVERAGE_ENDS = Remark(
     "use_ema",
     "with use_ema=True, `fit` replaces the weights with their moving average at the end of each round, whereas one "
     "long `fit` does so only once, so the model learns more slowly; compile without use_ema, or lower ema_momentum",
-)
-RATE_IS_RESET = Remark(
-    "rate of train",
-    "`train` takes ctx, so the learning rate that it set in the previous round was reset to the compiled rate; in "
-    "every call, write model.optimizer.learning_rate = rate(ctx.round)",
-)
-COUNT_RESTARTS = Remark(
-    "iterations",
-    "the script reads optimizer.iterations, which starts at 0 in each round; if a loss or a layer needs the steps of "
-    "all rounds, give the optimizer a schedule, such as the constant "
-    "learning_rate=keras.optimizers.schedules.ExponentialDecay(rate, 1, 1.0)",
 )
 LOSS_SCALE = ("dynamic_scale", "step_counter")  # the variables of a LossScaleOptimizer
 
@@ -89,14 +71,10 @@ def carried(
     if not variables or model.optimizer is not optimizer:
         return
     whole = f"{OPTIMIZER}0" in state or _has_to_last(optimizer)
-    if not whole and inner(optimizer) in READ:
-        call_of(ctx).report.add(COUNT_RESTARTS)
-    if first is not None and (rate := _rate(optimizer)) not in (of_callbacks or [first])[-1:]:
+    if first is not None and not knows_round and (rate := _rate(optimizer)) not in (of_callbacks or [first])[-1:]:
         state[TRAINS_RATE] = rate
-        if RATE in state and not knows_round:
+        if RATE in state:
             state[RATE] = rate
-    elif knows_round and state.pop(TRAINS_RATE, None) is not None and not (whole or of_callbacks):
-        call_of(ctx).report.add(RATE_IS_RESET)
     lasting = variables | scale if whole else scale  # with its first loss scale, each round would skip its first steps
     state |= {name: np.array(keras.ops.convert_to_numpy(variable)) for name, variable in lasting.items()}
 
@@ -148,7 +126,7 @@ def _continued_fit(
         counts_itself = "initial_epoch" in call.arguments and not knows_round
         with (
             counters.shown_to([] if counts_itself else list(filter(is_own, callbacks))),
-            _continued_call(call.arguments, callbacks, model, state=state, ctx=ctx, knows_round=knows_round),
+            _continued_call(call.arguments, callbacks, model, state=state, knows_round=knows_round),
         ):
             history = original(*call.args, **call.kwargs)
         if before is not None and _rate(optimizer) != before:
@@ -170,7 +148,6 @@ def _continued_call(
     callbacks: list[Any],
     model: Any,
     state: dict[str, Any],
-    ctx: Context,
     knows_round: bool,
 ) -> Iterator[None]:
     """Gives a `fit` with these ``arguments`` the last one's epoch and learning rate, if a callback may need them."""
@@ -179,12 +156,9 @@ def _continued_call(
     own = [callback for callback in callbacks if is_own(callback)]
     if "initial_epoch" not in arguments and (scheduled or any(map(_sees_epochs, own))):
         if knows_round:
-            call_of(ctx).report.add(OWN_EPOCHS)
             yield
             return
         first = int(state.get(EPOCHS, 0))
-        if first and arguments.get("epochs", 1) > 1:
-            call_of(ctx).report.add(CONTINUED)
         state[EPOCHS] = first + arguments.get("epochs", 1)
         arguments.update(initial_epoch=first, epochs=state[EPOCHS])
         if own and not isinstance(arguments["callbacks"], keras.callbacks.CallbackList):
@@ -199,7 +173,7 @@ def _continued_call(
         yield
     rate = _rate(optimizer)
     if rate < 0:
-        raise Unsupported(f"the learning rate has become {rate:g}, because {CONTINUED.text}")
+        raise Unsupported(f"the learning rate has become {rate:g}, because {CONTINUED}")
 
 
 def _sees_epochs(callback: Any) -> bool:

@@ -1,14 +1,10 @@
-"""Observes which optimizers a Keras script steps, and whether it reads their counts of steps.
-
-A script may read a count only for a log, or add the earlier rounds itself. So a count that restarts gets a notice, and
-is not changed.
-"""
+"""Observes which optimizers a Keras script steps."""
 
 from __future__ import annotations
 
 import contextlib
 import weakref
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 import keras
@@ -17,12 +13,9 @@ from umbel.sdk.solver_check import SolverSettings
 
 BASE: Any = next(kind for kind in keras.optimizers.Optimizer.__mro__ if "iterations" in vars(kind))
 APPLY = BASE.apply
-ITERATIONS = BASE.iterations
-COUNT = BASE.iterations.fget
 
-# These last as long as the process, because a compiled function runs its Python code only once.
+# This lasts as long as the process, because a compiled function runs its Python code only once.
 APPLIED: weakref.WeakSet[Any] = weakref.WeakSet()
-READ: weakref.WeakSet[Any] = weakref.WeakSet()
 
 
 class CurrentCalls:
@@ -30,8 +23,6 @@ class CurrentCalls:
 
     def __init__(self) -> None:
         self.applied: dict[int, Any] = {}  # the newest optimizer of each weight, however many the block creates
-        self.read: dict[int, Any] = {}
-        self.ignored = False
 
 
 CALLS = CurrentCalls()
@@ -43,39 +34,19 @@ def watching() -> Iterator[dict[Any, int]]:
     before = {optimizer: steps_of(optimizer) for optimizer in APPLIED}
     stepped: dict[Any, int] = {}
     CALLS.applied = {}
-    CALLS.read = {}
     BASE.apply = _apply
-    BASE.iterations = property(_iterations)
     try:
         yield stepped
     finally:
         BASE.apply = APPLY
-        BASE.iterations = ITERATIONS
         APPLIED.update(CALLS.applied.values())
-        READ.update(CALLS.read.values())
     stepped |= {it: before.get(it, 0) for it in APPLIED if steps_of(it) > before.get(it, 0)}
 
 
 def _apply(optimizer: Any, *arguments: Any, **named: Any) -> Any:
-    result = ignoring_reads(APPLY, optimizer, *arguments, **named)
+    result = APPLY(optimizer, *arguments, **named)
     CALLS.applied[first_weight(optimizer)] = optimizer
     return result
-
-
-def _iterations(optimizer: Any) -> Any:
-    if not CALLS.ignored:
-        CALLS.read[id(optimizer)] = optimizer
-    return COUNT(optimizer)
-
-
-def ignoring_reads(function: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:
-    """Calls code that gets the count that it needs: the optimizer's own step, or a callback."""
-    before = CALLS.ignored
-    CALLS.ignored = True
-    try:
-        return function(*arguments, **named)
-    finally:
-        CALLS.ignored = before
 
 
 def first_weight(optimizer: Any) -> int:

@@ -13,6 +13,7 @@ from typing import Any
 import keras
 import numpy as np
 
+from umbel.common.contracts import failure_codes
 from umbel.frameworks.inferred.attributes import NUMBERS
 from umbel.frameworks.inferred.keras.keras_steps import APPLIED, has_value, steps_of
 from umbel.frameworks.inferred.script_variables import script_variables
@@ -25,22 +26,25 @@ MADE_IN_TRAIN = Remark(
     "optimizer of train",
     "the model still has an optimizer that `train` created in an earlier round. That optimizer is lost on restart, "
     "and shared between simulated silos; call model.compile(…) either in the factory or in every call of `train`",
+    failure_codes.TRAINING_STATE_LOST,
 )
 OUTSIDE = Remark(
     "variable outside",
-    "an optimizer trains a variable outside the model, so both are lost on restart, and shared between simulated "
-    "silos; create the variable with model.add_weight(…)",
+    "create the variable with model.add_weight(…)",
+    failure_codes.PARAMETER_OUTSIDE_MODEL,
 )
 NOT_FOUND = Remark(
     "optimizer not found",
     "`train` continues with an optimizer that Umbel does not save, so the optimizer is reset on restart, and shared "
     "between simulated silos; write model.my_optimizer = optimizer in the factory, or create it in every call of "
     "`train`",
+    failure_codes.TRAINING_STATE_LOST,
 )
 OF_EVALUATE = Remark(
     "optimizer of evaluate",
     "`evaluate` changes an optimizer, so the optimizer is reset on restart, and shared between simulated silos; "
     "change it only in `train`, or create a new optimizer in every call of `evaluate`",
+    failure_codes.TRAINING_STATE_LOST,
 )
 SET_UP_ONCE = Remark(
     "rate set once",
@@ -93,10 +97,10 @@ class OtherOptimizers:
         call_of(ctx).report.add(*self._in_process.values())
         for stale in [name for name in state if name.startswith(tuple(self._in_process))]:
             del state[stale]
-        if of_train and of_train.intersection(held_by(self._model)):
-            call_of(ctx).report.add(MADE_IN_TRAIN)
-        elif any(steps_of(optimizer) > before for optimizer, before in unknown.items()):
-            call_of(ctx).report.add(NOT_FOUND)
+        continued = {it for it, before in unknown.items() if steps_of(it) > before and _has_state(it)}
+        if continued:
+            made_in_train = not of_train.isdisjoint(held_by(self._model))
+            call_of(ctx).report.add(MADE_IN_TRAIN if made_in_train else NOT_FOUND)
 
     @contextlib.contextmanager
     def evaluating(self, state: Mapping[str, Any]) -> Iterator[None]:
@@ -228,6 +232,11 @@ def _variables_to_store(optimizer: Any, built: bool) -> dict[str, Any]:
         return {str(number): variable for number, variable in enumerate(_variables(optimizer)) if has_value(variable)}
     rate = inner(optimizer)._learning_rate
     return {} if callable(rate) else {"rate": rate}
+
+
+def _has_state(optimizer: Any) -> bool:
+    """Whether a step depends on earlier ones. Plain SGD has only two variables: its count of steps and its rate."""
+    return len(optimizer.variables) > 2 or callable(inner(optimizer)._learning_rate)
 
 
 def _rate(optimizer: Any) -> float | None:

@@ -15,6 +15,7 @@ from typing import Any
 import keras
 import numpy as np
 
+from umbel.common.contracts import failure_codes
 from umbel.frameworks.inferred.keras.other_optimizers import value_of
 from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark
@@ -26,8 +27,8 @@ FIXED = (
 )
 NOT_POOLED = Remark(
     "adapted",
-    "`train` changes a Normalization layer that this job cannot pool, so the model's variance can be far below the "
-    f"pooled data's; {FIXED}",
+    f"`train` changes a Normalization layer; {FIXED}",
+    failure_codes.STATISTICS_NOT_POOLED,
 )
 IN_EVALUATE = Remark(
     "adapted in evaluate",

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from copy import deepcopy
 from typing import Any
 from weakref import WeakKeyDictionary, ref
@@ -178,12 +178,15 @@ class KeptOptimizers:
         return {f"optimizer/{n}": kept for n, kept in enumerate(self._kept) if kept.is_stored and ctx.world_size == 1}
 
     @contextlib.contextmanager
-    def carried(self, state: dict[str, Any], ctx: Context, rehearse: Rehearse, shared: bool) -> Iterator[None]:
+    def carried(
+        self, state: dict[str, Any], ctx: Context, rehearse: Rehearse, shared: bool, declared: Container[torch.Tensor]
+    ) -> Iterator[None]:
         """Restores the optimizers from the silo's ``state`` before one training, and saves them there afterwards.
 
         Args:
             rehearse: Runs ``train`` without lasting effects.
             shared: Whether numbered clients take turns with the module.
+            declared: The tensors outside the module that ``keep`` declares as each silo's own.
         """
         if self._lost_steps and ctx.state_dir is None:
             raise Unsupported(NO_FOLDER)
@@ -210,10 +213,11 @@ class KeptOptimizers:
             elif optimizer in earlier:
                 pass
             elif later is not None:
-                later.before_step(optimizer, ctx)
+                later.before_step(optimizer, declared, ctx)
             elif self._first_round.setdefault(optimizer, ctx.round) != ctx.round and optimizer.state:
                 self._first_round[optimizer] = ctx.round
-                call_of(ctx).report.add(IN_PROCESS)
+                # Several ranks store no optimizer, wherever it is created.
+                call_of(ctx).report.add(IN_PROCESS if ctx.world_size > 1 else saving.NOT_STORED)
 
         outside = {name: kept.outside.state_dict() for name, kept in named.items()}
         with register_optimizer_step_pre_hook(before_step):
@@ -222,7 +226,7 @@ class KeptOptimizers:
             if kept.schedulers:  # they change the groups even without a step
                 _pop_with_linked(kept.optimizer, waiting)
         for name, kept in named.items():
-            if kept.outside.differ_from(outside[name]):
+            if kept.outside.differ_from(outside[name], ignored=declared):
                 call_of(ctx).report.add(NOT_FEDERATED)
             if kept.optimizer not in waiting:
                 self._store(kept, name, state, ctx)
@@ -276,7 +280,7 @@ class KeptOptimizers:
             if entry is not None and entry.base == base:
                 kept.apply(entry.settings)
             elif entry is not None and entry.round == ctx.round - 1:  # as in the training of a personal model
-                call_of(ctx).report.add(STEPPED_OUTSIDE)
+                call_of(ctx).report.add(STEPPED_OUTSIDE._replace(code=None))
 
     def _store(self, kept: KeptOptimizer, name: str, state: dict[str, Any], ctx: Context) -> None:
         state.pop(name, None)
@@ -292,7 +296,7 @@ class KeptOptimizers:
                     state[name + SUMMARY] = kept.summary()
         except UNSTORABLE:
             kept.is_stored = False
-            call_of(ctx).report.add(IN_PROCESS)
+            call_of(ctx).report.add(saving.NOT_STORED)
 
 
 def _pop_with_linked(optimizer: Optimizer, waiting: set[Optimizer]) -> set[Optimizer]:

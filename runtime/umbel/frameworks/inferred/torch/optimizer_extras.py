@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import gc
 import weakref
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from numbers import Real
 from typing import Any
 
@@ -19,6 +19,7 @@ from torch.optim import Optimizer
 from torch.optim.lr_scheduler import LRScheduler
 from torch.optim.optimizer import register_optimizer_step_post_hook
 
+from umbel.common.contracts import failure_codes
 from umbel.frameworks.inferred import pickling
 from umbel.frameworks.inferred.torch import optimizer_state as saving
 from umbel.sdk.context import Context, call_of
@@ -31,8 +32,8 @@ IN_MODULE = -1  # instead of an optimizer's number: the place is among the modul
 GRADIENTS = "gradients"  # in the silo's state
 NOT_FEDERATED = Remark(
     "parameter outside",
-    "the optimizer trains a parameter that is not in the module, so each silo keeps its own copy, which is not in "
-    "the job's model; to federate it, make it an attribute of the module: self.scale = torch.nn.Parameter(…)",
+    "write self.scale = torch.nn.Parameter(…) in the module, or federate(…, keep=[scale]) for one in each silo",
+    failure_codes.PARAMETER_OUTSIDE_MODEL,
 )
 
 
@@ -52,8 +53,9 @@ class OutsideParameters:
         for parameter, values in zip(self.parameters, saved, strict=True):
             parameter.data.copy_(values)
 
-    def differ_from(self, saved: list[torch.Tensor]) -> bool:
-        return not all(map(torch.equal, self.state_dict(), saved))
+    def differ_from(self, saved: list[torch.Tensor], ignored: Container[torch.Tensor]) -> bool:
+        compared = zip(self.parameters, self.state_dict(), saved, strict=True)
+        return any(parameter not in ignored and not torch.equal(now, before) for parameter, now, before in compared)
 
 
 class Wrappers:

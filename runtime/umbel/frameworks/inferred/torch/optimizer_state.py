@@ -15,6 +15,7 @@ import torch
 from torch.optim import Optimizer
 from torch.optim.lr_scheduler import LRScheduler
 
+from umbel.common.contracts import failure_codes
 from umbel.frameworks.inferred.pickling import from_bytes, to_bytes
 from umbel.sdk.reported_metrics import Remark
 
@@ -25,10 +26,12 @@ IN_PROCESS = Remark(
     "`train` keeps an optimizer whose state Umbel cannot store, so a restart would change the result; create it and "
     "its scheduler at the top of the file or in the module's __init__, or create both in each call",
 )
+NOT_STORED = IN_PROCESS._replace(code=failure_codes.TRAINING_STATE_LOST)  # where that is certain
 STEPPED_OUTSIDE = Remark(
     "scheduler outside train",
     "a scheduler is stepped outside `train`, where Umbel cannot store it. Such steps are lost in a simulation and on "
     "restart; step it in `train`",
+    failure_codes.TRAINING_STATE_LOST,
 )
 UNSTORABLE = (pickle.PicklingError, AttributeError, TypeError, KeyError)  # KeyError: an unknown parameter was added
 

@@ -13,7 +13,7 @@ import contextlib
 import gc
 import hashlib
 import weakref
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from dataclasses import dataclass
 from typing import Any
 
@@ -22,10 +22,11 @@ import torch
 from torch.optim import Optimizer
 from torch.optim.lr_scheduler import LRScheduler
 from torch.optim.optimizer import register_optimizer_step_pre_hook
+from torch.utils.weak import WeakIdKeyDictionary
 
 from umbel.frameworks.inferred import pickling
 from umbel.frameworks.inferred.torch import optimizer_state as saving
-from umbel.frameworks.inferred.torch.optimizer_extras import OutsideParameters, Wrappers
+from umbel.frameworks.inferred.torch.optimizer_extras import NOT_FEDERATED, OutsideParameters, Wrappers
 from umbel.sdk.api import Unsuitable, Unsupported
 from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark
@@ -49,12 +50,6 @@ LATE = Remark(
     "late scheduler",
     "`train` creates a scheduler after its first step and keeps it. After a restart, Umbel runs `train` once more to "
     f"recreate it, and the silo declines if that fails; {WHERE}",
-)
-OUTSIDE = Remark(
-    "parameter outside",
-    "the optimizer trains a parameter that is not in the module, so it is not in the job's model, and a silo saves "
-    "its own copy only with federate(…, keep=[scale]); to federate it, make it an attribute of the module: "
-    "self.scale = torch.nn.Parameter(…)",
 )
 
 Rehearse = Callable[[int, contextlib.AbstractContextManager[Any]], None]
@@ -134,6 +129,7 @@ class OptimizersMadeInTrain:
         self._only_user: weakref.WeakKeyDictionary[Optimizer, str | None] = weakref.WeakKeyDictionary()
         self._unscheduled: weakref.WeakSet[Optimizer] = weakref.WeakSet()  # at their first step in this training
         self._outer: weakref.WeakSet[Optimizer] = weakref.WeakSet()  # wrappers with their own state or scheduler
+        self._outside_since = WeakIdKeyDictionary()  # the first round of each trained parameter outside the module
         self._has_state = False  # some optimizer has had a state, such as momentum
         self._stale: list[Survivor] = []  # schedulers that are further than this silo's state says
         self._false_alarms = 0
@@ -206,15 +202,17 @@ class OptimizersMadeInTrain:
         if not _is_marked(optimizer):
             self._unscheduled.add(optimizer)
 
-    def before_step(self, optimizer: Optimizer, ctx: Context) -> None:
+    def before_step(self, optimizer: Optimizer, declared: Container[torch.Tensor], ctx: Context) -> None:
         """Notes the first step of an optimizer that is not an earlier one. Raises Unsupported for another silo's."""
         self._stepped.add(optimizer)
         if set(self._module.parameters()).isdisjoint(saving.held(optimizer)):
             self._refuse_foreign(optimizer, ctx.silo)
             return
         _owners[optimizer] = self._identity, ctx.silo
-        if OutsideParameters(optimizer, self._module).parameters:
-            call_of(ctx).report.add(OUTSIDE)
+        for parameter in OutsideParameters(optimizer, self._module).parameters:
+            # One that `train` creates anew in each call is no part of the model.
+            if parameter not in declared and self._outside_since.setdefault(parameter, ctx.round) != ctx.round:
+                call_of(ctx).report.add(NOT_FEDERATED)
         if optimizer in self._first_groups:
             self._stepped_again.add(optimizer)
             self._note_reuse(optimizer, ctx.silo)
@@ -268,7 +266,7 @@ class OptimizersMadeInTrain:
             try:
                 data = saving.serialized(kept, self._module)
             except saving.UNSTORABLE:
-                call_of(ctx).report.add(saving.IN_PROCESS)
+                call_of(ctx).report.add(saving.NOT_STORED if survivor.reused else saving.IN_PROCESS)
                 del self._survivors[name]
                 continue
             state[name] = np.frombuffer(data, np.uint8)

@@ -17,6 +17,7 @@ from weakref import WeakKeyDictionary
 
 import numpy as np
 import torch
+from torch.utils._pytree import tree_leaves
 
 from umbel.frameworks.inferred import pickling
 from umbel.frameworks.inferred.attributes import NUMBERS, Attributes, ObjectMark, changes, mark
@@ -33,7 +34,6 @@ from umbel.sdk.reported_metrics import Remark
 
 SCALER = "scaler/"  # before a GradScaler's name in the silo's state
 BATCHES = "accelerator/"  # before the name of an Accelerator
-FROZEN = "frozen-by-train"  # in the silo's state: the names that the last call of `train` has left frozen
 OF_FRAMEWORKS = (  # attributes that torch, accelerate and Lightning set themselves
     *("training", "_flat_weights", "_flat_weight_refs", "_is_accelerate_prepared", "_trainer", "_device", "_dtype"),
     *("_current_fx_name", "_metric_attributes", "_param_requires_grad_state", "_hparams", "_hparams_initial"),
@@ -84,6 +84,11 @@ class ScriptVariables:
         if self._declared is None:
             self._declared = DeclaredValues("kept", [kept for kept in self.objects if not _trains(kept, module)])
         return self._declared
+
+    def declared_tensors(self) -> set[torch.Tensor]:
+        """Returns the tensors that ``keep`` lists, with the parameters of its modules."""
+        held = (kept.parameters() if isinstance(kept, torch.nn.Module) else tree_leaves(kept) for kept in self.objects)
+        return {value for values in held for value in values if isinstance(value, torch.Tensor)}
 
     def values(self) -> dict[str, Any]:
         """Returns the variables by name, with the items of small dicts and the attributes of the script's objects."""
@@ -143,29 +148,6 @@ class ScriptState:
                 stack.enter_context(other_modules_watched(self._module, variables.values(), variables.objects, ctx))
             stack.callback(self._compare, self._marks(), ctx)
             yield
-
-    @contextlib.contextmanager
-    def epoch(self, state: dict[str, Any], ctx: Context) -> Iterator[None]:
-        """Watches one call of ``train``, and gives a notice if it does not freeze what the last call has frozen.
-
-        A plain script may freeze a layer once and for all. Umbel resets it before each call, and scripts rely on that.
-        """
-        if self.numbered or not self._has_keep:
-            yield
-            return
-        before = _frozen(self._module)
-        yield
-        frozen = _frozen(self._module) - before
-        thawed = sorted({*bytes(state.pop(FROZEN, b"")).decode().splitlines()} - frozen)
-        if thawed:
-            text = (
-                f"the last call of `train` left '{thawed[0]}' frozen or in eval mode, but this call does not; Umbel "
-                "resets both before each call. That is fine if it is meant to train again; otherwise, set them in "
-                "every call, as in `if epoch >= 2:`"
-            )
-            call_of(ctx).report.add(Remark("frozen once", text))
-        if frozen:
-            state[FROZEN] = np.frombuffer("\n".join(sorted(frozen)).encode(), np.uint8)
 
     @contextlib.contextmanager
     def evaluating(self, ctx: Context, guest: object) -> Iterator[None]:
@@ -272,12 +254,6 @@ class ScriptState:
 
 def _can_carry(ctx: Context) -> bool:
     return call_of(ctx).dp_sgd is None and ctx.world_size == 1
-
-
-def _frozen(module: torch.nn.Module) -> set[str]:
-    """Returns the names of the frozen parameters, and of the layers in eval mode unless the whole module is."""
-    layers = {name for name, layer in module.named_modules() if module.training and not layer.training}
-    return layers | {name for name, parameter in module.named_parameters() if not parameter.requires_grad}
 
 
 def _trains(kept: Any, module: torch.nn.Module) -> bool:

@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterator
 from copy import copy
 from typing import Any
 
-import numpy as np
 from transformers.trainer_callback import ExportableState, TrainerCallback
 
 from umbel.frameworks.inferred.torch import optimizer_state
@@ -27,12 +26,6 @@ EVALUATION_STEPS = Remark(
     "eval_steps",
     "eval_steps counts from 0 in each round, so your callback's `on_evaluate` runs at other steps than in one long "
     'training; choose a divisor of the steps of a round, or eval_strategy="epoch"',
-)
-SAW_START = "callbacks-saw-start"  # in the state of a silo that has trained in the first round
-MISSED_START = Remark(
-    "missed start",
-    "this silo may have missed the first round, and then its callbacks never see step 0; if they set something up at "
-    "that step, do it in `on_train_begin`",
 )
 
 
@@ -95,10 +88,6 @@ def continued(trainer: Any, of_job: Callable[[bool], Any], state: dict[str, Any]
     going_on = {
         id(callback): part for callback, part in zip(own, saved, strict=True) if not (part.begins_again or part.stops())
     }
-    if going_on and ctx.round <= 1:
-        state[SAW_START] = np.ones((), np.uint8)
-    elif going_on and SAW_START not in state:
-        call_of(ctx).report.add(MISSED_START)
     parts = [LossScale(trainer.accelerator, state, ctx), *saved]
     parts += [TrainableParameters(trainer, state, ctx)] if going_on else []
 

@@ -15,16 +15,10 @@ from typing import Any
 from transformers.trainer_callback import TrainerState
 
 from umbel.frameworks.common import trainers
-from umbel.sdk.context import Context, call_of
+from umbel.sdk.context import Context
 from umbel.sdk.loaders import length_of
-from umbel.sdk.reported_metrics import Remark
 
 COUNTERS = ("global_step", "epoch", "max_steps", "num_train_epochs")  # of a TrainerState
-OWN_COUNTERS = Remark(
-    "own counters",
-    "`trainer` takes ctx, so the counters that its training step or callback reads are not adjusted by Umbel, and "
-    "start at 0 in each round; the job's step is (ctx.round - 1) * max_steps + global_step",
-)
 
 
 class StateView:
@@ -53,7 +47,7 @@ def continued(trainer: Any, ctx: Context, knows_round: bool) -> Iterator[Callabl
 
     Args:
         knows_round: Whether the script receives the context, and so may already account for earlier rounds. If so, its
-            counters stay unchanged, and it gets a notice if it reads one.
+            counters stay unchanged.
     """
     original = trainer.training_step
     replaced = "training_step" in vars(trainer)
@@ -63,10 +57,6 @@ def continued(trainer: Any, ctx: Context, knows_round: bool) -> Iterator[Callabl
 
     def counter(state: Any, at_start: bool, name: str) -> Any:
         value = getattr(state, name)
-        if knows_round:
-            if OWN_COUNTERS not in call_of(ctx).report.remarks:
-                call_of(ctx).report.add(OWN_COUNTERS)
-            return value
         if at_start and name in ("global_step", "epoch"):
             return value
         if name == "global_step":
@@ -80,13 +70,12 @@ def continued(trainer: Any, ctx: Context, knows_round: bool) -> Iterator[Callabl
         state = trainer.state
         steps = arguments.max_steps
         epochs = arguments.num_train_epochs
-        if isinstance(state, StateView):
+        if knows_round or isinstance(state, StateView):
             yield state
             return
         trainer.state = StateView(state, functools.partial(counter, state, at_start))
-        if not knows_round:
-            arguments.max_steps = steps * rounds if steps > 0 else steps
-            arguments.num_train_epochs = epochs * rounds if epochs > 0 else epochs
+        arguments.max_steps = steps * rounds if steps > 0 else steps
+        arguments.num_train_epochs = epochs * rounds if epochs > 0 else epochs
         try:
             yield trainer.state
         finally:

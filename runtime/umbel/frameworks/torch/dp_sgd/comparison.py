@@ -1,8 +1,8 @@
-"""Warns in the silo's log if the declared loss means something else for one example than for a batch.
+"""Finds out whether the declared loss means something else for one example than for a batch.
 
 The mean of `cross_entropy` cancels the class weight of a single example, and a Cox loss has nothing to compare it with.
 So the loss is called on a few rows together and on each of them alone, and the gradients are compared. This runs on a
-copy of the module, never fails, and gives only remarks: what a silo sends does not depend on it.
+copy of the module, and gives only remarks: under differential privacy, what a silo sends does not depend on it.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
+from umbel.common.contracts import failure_codes
 from umbel.frameworks.torch.dp_sgd.batches import indices_of
 from umbel.frameworks.torch.dp_sgd.clipped_gradients import Loss, compute_gradients
 from umbel.frameworks.torch.dp_sgd.repeatable import HALF_DTYPES, MEAN, RepeatableMode
@@ -28,16 +29,8 @@ BATCHES = 3
 ROWS = 8
 TOLERANCE = 0.01  # relative to the norms of the examples' gradients
 
-WEIGHTS_CANCEL = Remark(
-    "class weights cancel",
-    "the class weights in `loss` have no effect, because the mean over one example divides by that example's weight; "
-    'write `cross_entropy(…, weight=…, reduction="sum")`',
-)
-COMPARES = Remark(
-    "loss compares examples",
-    "`loss` has a gradient for a batch but none for a single example, so the model learns nothing from the data; a "
-    "loss that compares examples (Cox, contrastive, ranking) cannot be used with `federate_loss` or DP-SGD",
-)
+WEIGHTS_CANCEL = Remark("class weights cancel", "", failure_codes.CLASS_WEIGHTS_CANCEL, of_data=True)
+COMPARES = Remark("loss compares examples", "", failure_codes.LOSS_COMPARES_EXAMPLES, of_data=True)
 DIFFERS = Remark(
     "loss of a batch differs",
     "the loss of a batch is neither the mean nor the sum of its examples' losses, and `federate_loss` trains on single "

@@ -7,11 +7,11 @@ from dataclasses import dataclass
 
 from torch import Tensor
 
+from umbel.common.contracts import failure_codes
 from umbel.sdk.reported_metrics import Remark
 
 log = logging.getLogger("umbel.client")
 
-REMEDY = "look for NaN in the data, and for a logarithm of zero or a division by zero in the loss"
 ALL_ZERO = Remark(
     "all gradients zero",
     "the gradient of every example in this round was zero, so the model learned nothing from this silo's data; check "
@@ -39,6 +39,4 @@ class GradientCounts:
             return (ALL_ZERO,) if self.zero == self.total > 0 else ()
         text = f"{self.not_finite} of {self.total} gradients were not finite, and counted as zero"
         log.info("round %d: %s", round_, text)
-        if self.not_finite + self.zero == self.total:
-            return (Remark("no finite gradient", f"{text}, so this silo's update is only noise; {REMEDY}"),)
-        return (Remark("gradients not finite", f"{text}, so the model does not learn from those examples; {REMEDY}"),)
+        return (Remark("gradients not finite", text, failure_codes.EXAMPLES_NOT_FINITE, of_data=True),)
