@@ -14,7 +14,7 @@ from umbel.report import records
 from umbel.report.by_silo import by_silo_lines
 from umbel.report.gains import gain_lines, gains_in
 from umbel.report.scaling import scaling_lines
-from umbel.report.units import in_rounds, short
+from umbel.report.units import describe_length, short
 from umbel.rounds.reasons import BUDGET_SPENT, STOP_CONDITION_MET
 from umbel.runner.directory import RunDirectory
 from umbel.runner.local import RunOutputs
@@ -42,7 +42,7 @@ def describe_run(run: RunDirectory, job: FederatedJob) -> str:
         members = "1 silo"
     if spec.only_evaluates:
         return f"{job.metadata.name}: an evaluation in {members}, in {short(run.path)}"
-    rounds = ("at most " if spec.app.script else "") + in_rounds(spec.rounds.total)
+    rounds = describe_length(spec.round_cap, has_script=bool(spec.app.script))
     return f"{job.metadata.name}: {members}{'' if spec.app.program else f', {rounds}'}, in {short(run.path)}"
 
 
@@ -78,7 +78,8 @@ def _print_training(run: RunDirectory, job: FederatedJob, result: RunResult, wri
     if result.outcome == job_states.COMPLETE:
         click.echo(f"Complete{_final_summary(result, with_silos)}")
         if result.status is not None and result.status.reason in (STOP_CONDITION_MET, BUDGET_SPENT):
-            click.echo(f"ended before round {result.status.total}, because {result.status.message}")
+            when = "early" if job.spec.is_uncapped else f"before round {result.status.total}"
+            click.echo(f"ended {when}, because {result.status.message}")
     else:
         click.echo(f"Failed: {result.reason}", err=True)
     if result.status is not None:

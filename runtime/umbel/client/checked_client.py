@@ -256,7 +256,8 @@ class CheckedClient(Caller):
             return result
         except Done as done:
             log.info("round %d: %s", task.round, done)
-            return DeclinedReply(str(done), done=True, late_report=isinstance(done, DoneAfterLateReport)), state
+            late_report = isinstance(done, DoneAfterLateReport)
+            return DeclinedReply(str(done), done=True, late_report=late_report, cut_short=done.cut_short), state
         except ScriptFailed as error:
             log.error("round %d: %s", task.round, error)
             self._notices.tell(notices.CODE, str(error))

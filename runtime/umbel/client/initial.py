@@ -31,6 +31,7 @@ from umbel.client.storage.tensor_files import write_tensors
 from umbel.common.contracts import exit_codes, job_code
 from umbel.common.contracts.failure_report import code_of, exception_text
 from umbel.common.contracts.script_command import ScriptCommand
+from umbel.common.contracts.script_length import SCRIPT_ROUNDS
 from umbel.common.processes import forks, lifeline
 from umbel.errors import UmbelError, described, place_of
 from umbel.frameworks.common.adapter import Adapter
@@ -331,6 +332,7 @@ def main(arguments: list[str] | None = None) -> int:
         }
         if isinstance(app, ScriptClient):
             description[SCRIPT_FROZEN] = app.describe_frozen(made.frozen_bytes)
+            description[SCRIPT_ROUNDS] = app.sample_rounds or 0
         if given.checkpoint is not None:
             by_library, expected = converted(app, given.checkpoint)
             arrays = by_library or {}

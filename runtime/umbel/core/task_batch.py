@@ -144,6 +144,7 @@ class FailedCall:
     failure: Failure | None = None
     after_loop: bool = False  # see `umbel.sdk.api.FailedAfterLoop`
     late_report: bool = field(default=False, compare=False)  # see `umbel.sdk.api.DoneAfterLateReport`
+    cut_short: bool = field(default=False, compare=False)  # see `umbel.sdk.api.Done`
 
     def __str__(self) -> str:
         return self.message

@@ -22,6 +22,7 @@ from collections import Counter
 
 from umbel.common.contracts import job_states
 from umbel.common.contracts.closing_round import LOST_BEST
+from umbel.common.contracts.script_length import expected_total
 from umbel.rounds import actions as do
 from umbel.rounds import reasons
 from umbel.rounds.attempt import DONE, NOT_ELIGIBLE, Attempt, MemberProgress
@@ -81,6 +82,14 @@ def describe_closing(saved: SavedState) -> str:
         silos = "1 silo" if saved.without_best == 1 else f"{saved.without_best} silos"
         return f"; {silos} {CLOSED_WITHOUT if saved.is_closed else BEST_LOST}"
     return f"; {NOT_CLOSED}" if saved.closing_asked and not saved.is_closed else ""
+
+
+def find_shown_total(state: State) -> int | None:
+    """Returns the number of rounds that a status shows, which limits nothing. None if it is unknown."""
+    saved = state.saved
+    if saved.is_closed:
+        return saved.committed
+    return expected_total(state.settings.total, saved.script_rounds, saved.committed)
 
 
 def have_failed_after_loop(attempt: Attempt) -> bool:

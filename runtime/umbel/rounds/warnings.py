@@ -29,6 +29,7 @@ POOL_TOO_SMALL = "PoolTooSmall"
 METRIC_NOT_REPORTED = "MetricNotReported"
 METRIC_WITHHELD = "MetricWithheld"
 REPORT_AFTER_LOOP = "ReportAfterLoop"
+SCRIPT_CUT_SHORT = "ScriptCutShort"
 
 NO_CLOSING_ROUND = (
     "a script has changed its weights or called `report` after its training, which the job's model and metrics do not "
@@ -186,6 +187,13 @@ def describe_withheld(causes: Mapping[str, str]) -> str:
     """Returns the warning about metrics without a pooled value, given each one's cause."""
     names = {cause: sorted(name for name in causes if causes[name] == cause) for cause in sorted(causes.values())}
     return "; ".join(f"no pooled value for {', '.join(names[cause])}: {cause}" for cause in names)
+
+
+def describe_cut_short(total: int) -> str:
+    return (
+        f"spec.rounds.total: the cap of {total:,} has cut the script short, so the model lacks the rest of its "
+        "training; raise or remove spec.rounds.total"
+    )
 
 
 def describe_lost_epochs(rounds: int) -> str:

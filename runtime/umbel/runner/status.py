@@ -33,6 +33,7 @@ class Status:
     """The status of a server.
 
     Attributes:
+        total: 0 for a job that only evaluates. None for a script whose number of rounds is unknown.
         invited: The members of the open round. None for a job on a hub, whose status does not have them.
         deadline: The seconds until the deadline of the open round. None while no round is open.
         seconds_to_end: Until the job's expected end, at its measured pace. None until that is known.
@@ -46,7 +47,7 @@ class Status:
     message: str
     round: int
     attempt: int
-    total: int
+    total: int | None
     members: int
     connected: int
     invited: int | None
@@ -83,7 +84,7 @@ def parse(data: Mapping[str, Any]) -> Status:
         message=str(data.get("message") or ""),
         round=int(data.get("round") or 0),
         attempt=int(data.get("attempt") or 1),
-        total=int(data.get("total") or 0),
+        total=data.get("total", 0),
         members=int(data.get("members") or 0),
         connected=int(data.get("connected") or 0),
         invited=int(data.get("invited") or 0),

@@ -87,7 +87,11 @@ class EndingRun(ScriptRun):
             self._close_if_due(self._classify_weights(), reports=False)
         if self._stage is Stage.CLOSED and self._client.task.kind == "evaluate":
             self._answer_evaluations(self._closing_validation or Nothing())
-        self._client.send(Nothing(ended=True, late_report=self._has_unsent_work and not self.is_test_silo))
+        self._client.send(
+            Nothing(
+                ended=True, cut_short=self.was_cut_short, late_report=self._has_unsent_work and not self.is_test_silo
+            )
+        )
 
     # ---- the closing round
 

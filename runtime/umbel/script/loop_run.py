@@ -36,7 +36,6 @@ from umbel.sdk.loaders import length_of
 
 T = TypeVar("T")
 
-LOW_CAP = "the script needs {0} rounds unless it stops early, but spec.rounds.total is {1}; set it to {0}"
 SECOND_EXCHANGE = (
     "`exchange` is called twice for one item of `rounds`; call it once, and if the second call follows a `break`, "
     "pass closing=True to `rounds`"
@@ -72,9 +71,10 @@ class LoopRun(EndingRun):
         weights = weights_of(model, send_frozen=self.send_frozen)
         self._kept = KeptObjects(keep, weights.model)
         weights.check_optimizers(keep)
+        length = length_of(items)
+        self.planned_rounds = None if length is None else math.ceil(length / every)
         self._start(weights, examples)
-        self._length = length_of(items) or math.inf
-        self._warn_if_too_few_rounds(every)
+        self._length = length or math.inf
         numbered = enumerate(items)
         if self._client.task.saved:
             self._resume(self._client.task.saved, numbered)
@@ -169,14 +169,6 @@ class LoopRun(EndingRun):
         if self.started:
             raise ScriptError("`attach` is called after training has started; a script has one loop or one trainer")
         return self._client
-
-    def _warn_if_too_few_rounds(self, every: int) -> None:
-        if math.isinf(self._length) or self._client.task.kind == "finish":
-            return
-        needed = math.ceil(self._length / every)
-        cap = self._client.task.rounds
-        if 0 < cap < needed:
-            self._client.remark("low cap", LOW_CAP.format(needed, cap))
 
     # ---- checkpoints
 

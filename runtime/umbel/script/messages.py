@@ -43,7 +43,7 @@ class ScriptTask:
     """What the client wants next.
 
     Attributes:
-        rounds: spec.rounds.total, or 0 if it is unknown.
+        rounds: spec.rounds.total, UNCAPPED, or 0 if it is unknown.
         names: The tensors that an ``initial`` task asks for, if not all.
         use_model: An ``initial`` task may have this called with the script's `Weights`, which are then not sent.
         digest: That of the task's model.
@@ -137,6 +137,7 @@ class LoopReached(NamedTuple):
         frozen: The digests of the frozen weights.
         settings: The model's settings, as JSON.
         imported: The files of the modules that the script has imported so far.
+        rounds: Those of the loop. 0 if it has an end, but only the data tells after how many. None if it may have none.
     """
 
     examples: int
@@ -147,6 +148,7 @@ class LoopReached(NamedTuple):
     settings: str = ""
     imported: Sequence[str] = ()
     reported: Validated | None = None  # by a script that has no loop and calls only `report`
+    rounds: int | None = 0
 
 
 class TopReached(NamedTuple):
@@ -201,10 +203,12 @@ class Nothing(NamedTuple):
     Attributes:
         ended: Nor for any later task.
         late_report: It has changed the weights or called `report` after its loop, without a closing round.
+        cut_short: The job's end has ended its loop.
     """
 
     ended: bool = False
     late_report: bool = False
+    cut_short: bool = False
 
 
 class EndedBadly(NamedTuple):

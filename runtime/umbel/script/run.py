@@ -45,11 +45,8 @@ from umbel.sdk.api import WrongResult
 
 T = TypeVar("T")
 
+LOW_CAP = "the script needs {0} rounds unless it stops early, but spec.rounds.total is {1}; raise or remove it"
 NOTICES = {
-    "capped": "the job has ended before the script did; to train longer, raise spec.rounds.total",
-    "stopped": (
-        "the job has ended before the script did, because of spec.rounds.stopWhen or because other scripts had ended"
-    ),
     "resumed": (
         "the script was restarted, and has resumed with the objects in `keep` and the checkpoint of its trainer, if "
         "it has one; all other state was reset"
@@ -127,6 +124,7 @@ class ScriptRun(ABC):
         closes_by: The call or setting that will need a closing round, such as "load_best_model_at_end", if that is
             known in advance.
         send_frozen: The argument of `rounds` or `attach`.
+        planned_rounds: See `LoopReached.rounds`. It has to be set before the start.
     """
 
     is_test_silo = False  # the silo has the role Evaluate
@@ -137,12 +135,14 @@ class ScriptRun(ABC):
         self.has_trained = False
         self.closes_by = ""
         self.send_frozen = True
+        self.planned_rounds: int | None = 0
         self._client = client
         self._kept = KeptObjects(())
         self._stage = Stage.BEFORE_LOOP
         self._epoch = Epoch.TRAINING
         self._round: ScriptRound | None = None
         self._total_rounds = math.inf  # spec.rounds.total at the last training
+        self.was_cut_short = False  # the job has had no round for the rest of the loop
         self._closed_before_restart = False  # an earlier process has done the closing round
         self._reported = ReportedValues()
         self._has_second_report = False  # `report` was called twice for the current item
@@ -198,6 +198,7 @@ class ScriptRun(ABC):
                 settings=settings,
                 imported=imported,
                 reported=reported,
+                rounds=self.planned_rounds,
             )
         )
         if client.task.use_model:
@@ -207,6 +208,8 @@ class ScriptRun(ABC):
         while client.task.kind == "initial":
             client.answer(Nothing(), weights.get(client.task.names or description.shapes))
         weights.keep_own_values(client.task.local_parameters)
+        if client.task.kind != "finish" and 0 < client.task.rounds < (self.planned_rounds or 0):
+            client.remark("low cap", LOW_CAP.format(self.planned_rounds, client.task.rounds))
 
     @contextlib.contextmanager
     def _in_loop(self) -> Iterator[None]:
@@ -257,7 +260,7 @@ class ScriptRun(ABC):
                 self._notice("overwritten")
             self._model.load()
         if not has_training:
-            self._notice("capped" if task.round >= self._total_rounds else "stopped")
+            self.was_cut_short = True
             return None
         self._total_rounds = task.rounds
         if task.watched:

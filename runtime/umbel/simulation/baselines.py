@@ -18,6 +18,7 @@ from umbel.aggregation.member_dp import releaser_of
 from umbel.aggregation.release import Reducer
 from umbel.common.contracts import job_states
 from umbel.common.contracts.gain_baselines import MetricExtremes
+from umbel.common.contracts.script_length import expected_total
 from umbel.core.best import describe_if_best
 from umbel.core.round_record import RoundRecord
 from umbel.core.silo_state import State
@@ -74,7 +75,7 @@ class Baseline(ABC):
             phase=outcome or job_states.TRAINING,
             round=min(self.version + 1, total),
             attempt=1,
-            total=total,
+            total=expected_total(total, self.plan.script_rounds, self.version),
             invited=silos,
             connected=silos,
             members=silos,

@@ -17,7 +17,7 @@ from umbel.client.scripts.client import ScriptClient
 from umbel.common.contracts import job_states
 from umbel.core.caller import describe_remark
 from umbel.core.task_batch import FailedCall, JoinedJob, Measurement, TaskBatch
-from umbel.sdk.api import DoneAfterLateReport, FailedAfterLoop, ScriptFailed, Unsupported
+from umbel.sdk.api import Done, DoneAfterLateReport, FailedAfterLoop, ScriptFailed, Unsupported
 from umbel.sdk.call import Call
 from umbel.sdk.context import Context, changed
 from umbel.sdk.step_counter import StepCounter
@@ -63,6 +63,7 @@ class ScriptedSilos(OneByOne):
             super().handle_error(method, error),
             after_loop=isinstance(error, FailedAfterLoop),
             late_report=isinstance(error, DoneAfterLateReport),
+            cut_short=isinstance(error, Done) and error.cut_short,
         )
 
     def measure(self, work: TaskBatch) -> list[Measurement | FailedCall]:

@@ -43,7 +43,7 @@ async def read_report(kube: Kube, volume: ModelVolume, live: Object | None, imag
     rounds = records.parse_all(_intact(text, volume), f"{volume.name}: {HISTORY}")
     job = await _manifest(kube, volume) if live else None
     last = max((record.round for record in rounds if record.committed), default=0)
-    total = job.spec.rounds.total if job else volume.total or last
+    total = job.spec.round_cap if job else volume.total or last
     silos = await read_silos(kube, volume, live, image)
     prepared = await read_files(kube, volume, image, f"job/{KEPT}") if job and job.spec.prepare else b""
     scaling = scaling_of(job, prepared.decode())

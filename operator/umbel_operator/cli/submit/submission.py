@@ -118,7 +118,7 @@ def _read_final_status(run: RunDirectory, job: Object | None) -> Status:
     return replace(
         status,
         round=max((record.round for record in history if record.committed), default=0),
-        total=load(run.job).spec.rounds.total,
+        total=load(run.job).spec.round_cap,
         history=history,
         initial=records.read_initial(run.initial_evaluation),
     )

@@ -99,6 +99,7 @@ class ScriptClient(Client):
     keeps_best = False  # the job has spec.model.keep
     stored: Collection[str] = ()  # the tensors of a stopped simulation's model, which travel even if they are frozen
     reported: Validated | None = None  # on the sample, by a script that calls only `report`
+    sample_rounds: int | None = 0  # `LoopReached.rounds` of the script of `initial`
     imported: Sequence[str] = ()  # the files of the modules that the script of `initial` has imported
 
     def __init__(self, command: ScriptCommand, paths: Iterable[str]) -> None:
@@ -158,6 +159,7 @@ class ScriptClient(Client):
         arrays.settings = process.started.settings
         self.reported = process.started.reported
         self.imported = process.started.imported
+        self.sample_rounds = process.started.rounds
         return arrays
 
     def _is_in_job(self, model: ModelDescription, name: str, ctx: Context) -> bool:
@@ -251,10 +253,10 @@ class ScriptClient(Client):
             trained = self._ask(task, parameters, changed(ctx, round=ctx.round - 1))
         else:
             trained = self._ask(replace(task, plain_rate=additions.plain_rate), parameters, ctx)
-        if isinstance(trained, Nothing) and trained.late_report:
-            raise DoneAfterLateReport("the script has ended")
-        if not isinstance(trained, Trained):
-            raise Done("the script has ended")
+        if isinstance(trained, Nothing):
+            done = DoneAfterLateReport if trained.late_report else Done
+            raise done("the script has ended", cut_short=trained.cut_short)
+        assert isinstance(trained, Trained), "a training has no other answer"
         additions.used = True
         additions.corrected = set(trained.corrected)
         if trained.done or trained.paused:

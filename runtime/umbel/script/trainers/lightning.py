@@ -73,6 +73,7 @@ def run_training(
     # Lightning has two packages, whose classes do not mix. So the base class is known only now.
     base = lightning.Callback
     callback = type("UmbelRounds", (hooks, base), {})(run)
+    callback.interval = interval if has_intervals else None
     trainer.callbacks.insert(0, callback)
     reloader = type("UmbelReloader", (CheckpointReloader, base), {})(run)
     trainer.callbacks.append(reloader)
@@ -88,6 +89,18 @@ def run_training(
     finally:
         trainer.callbacks.remove(callback)
         trainer.callbacks.remove(reloader)
+
+
+def _count_rounds(trainer: Any, interval: int | None) -> int | None:
+    """Returns `LoopReached.rounds`, given the batches of a round if that is no epoch."""
+    has_max_epochs = trainer.max_epochs >= 0  # once `fit` has begun, it is not None
+    if trainer.max_steps >= 0:
+        if interval and trainer.check_val_every_n_epoch is None:
+            return int(-(-trainer.max_steps * trainer.accumulate_grad_batches // interval))
+        return 0
+    if not has_max_epochs:
+        return None
+    return 0 if interval else int(trainer.max_epochs)
 
 
 def _evaluate_each_model(run: TrainerRun, trainer: Any, arguments: dict[str, Any]) -> None:
@@ -247,6 +260,8 @@ class LightningTests(LightningValidations):
 class LightningRounds(LightningValidations):
     """The first of the trainer's callbacks, so that the others see the global model and the pooled metrics."""
 
+    interval: int | None = None  # val_check_interval as the script has set it, if it is a number of batches
+
     def on_train_start(self, trainer: Any, module: Any) -> None:
         monitoring = [*trainer.early_stopping_callbacks, *trainer.checkpoint_callbacks]
         monitoring += [config for config in trainer.lr_scheduler_configs if config.reduce_on_plateau]
@@ -257,6 +272,7 @@ class LightningRounds(LightningValidations):
         examples = self._run.count_examples("examples", _get_single_loader(trainer.train_dataloader))
         weights = TorchWeights(module, send_frozen=self._run.send_frozen)
         weights.check_optimizers(trainer.optimizers)
+        self._run.planned_rounds = _count_rounds(trainer, self.interval)
         self._run.start(weights, examples, sorted(monitored), keep=[Trainable(module)])
         if _repeats_first_batches(trainer):
             self._run.remark("same rows", SAME_ROWS)

@@ -218,7 +218,7 @@ class TrainerRun(EndingRun):
             self._resume_round(planned)
         elif self._holds_last_evaluation():
             # No round follows. Waiting for one would decline the evaluation, which a `FinalValidation` may yet answer.
-            self._notice("capped")
+            self.was_cut_short = True
             self._cap(planned)
         elif self._await_round(planned):
             self._save_top(save)

@@ -148,6 +148,10 @@ class TransformersRounds(TrainerCallback):  # type: ignore[misc]
             self.last_step = 0
             run.begin_again()
             return
+        if self._round_steps and args.max_steps > 0:
+            run.planned_rounds = math.ceil(args.max_steps / self._round_steps)
+        elif not self._round_steps and args.max_steps <= 0:
+            run.planned_rounds = math.ceil(args.num_train_epochs)
         weights = TorchWeights(trainer.model, send_frozen=run.send_frozen)
         weights.processor = processor_of(trainer)
         weights.check_optimizers([trainer.optimizer])

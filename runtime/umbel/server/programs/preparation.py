@@ -67,7 +67,7 @@ def result_of_model(job: FederatedJob, folders: Iterable[Path] = ()) -> str:
 class PreparationDriver(QuestionDriver):
     """A driver for which the job has not begun: only a failure is an outcome, and a question is no round."""
 
-    def __init__(self, *arguments: Any, folder: ProgramFolder, rounds: int) -> None:
+    def __init__(self, *arguments: Any, folder: ProgramFolder, rounds: int | None) -> None:
         super().__init__(*arguments)
         self._folder = folder
         self._rounds = rounds
@@ -129,7 +129,7 @@ class PreparationServer(ProgramServer):
         self._state = options.state
         self.listening = options.listen
         waiting = frozenset(silo.name for silo in job.spec.silos) - {silo.name for silo in program.spec.silos}
-        self._new_driver = partial(PreparationDriver, folder=self._folder, rounds=job.spec.rounds.total)
+        self._new_driver = partial(PreparationDriver, folder=self._folder, rounds=job.spec.round_cap)
         self._new_session = partial(PreparationSession, waiting=waiting)
 
     async def _listen(self, driver: QuestionDriver, control: OperatorControl) -> Ports:
