@@ -147,7 +147,7 @@ def last_round(frozen: bool, rounds: int) -> Any:
         "app": {"client": "language_model:app", "config": {"frozen": frozen}},
         "rounds": {"total": rounds, "timeoutSeconds": 600},
         "privacy": {"minCohort": 1, "minExamples": 1, "allowSmallCohort": True},
-        "metrics": [{"name": "training"}, {"name": "network"}],
+        "metrics": [{"name": "training", "mean": True}, {"name": "network", "mean": True}],
         "silos": [{"name": "one", "dataset": "tokens"}],
     }
     job = {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "adapters"}, "spec": spec}

@@ -23,7 +23,7 @@ def job(options: argparse.Namespace, compression: str) -> list[dict[str, Any]]:
     spec = {
         "app": {"client": "fine_tuning:app", "config": {"model": options.model, "steps": options.steps}},
         "evaluation": {"everyRounds": options.rounds, "timeoutSeconds": 3600},
-        "metrics": [{"name": "seconds"}],
+        "metrics": [{"name": "seconds", "mean": True}],
     }
     work = Work(0, options.rounds, timeout=3600, compression=compression, strategy="{name: DiLoCo}", spec=spec)
     records = asyncio.run(run([Line(options.mbit, 20)] * SILOS, work))

@@ -8,12 +8,15 @@ import numpy as np
 import pytest
 
 import umbel
+from umbel.common.contracts.failure_codes import METRIC_NOT_POOLED
 from umbel.flower import FlowerError, federate
-from umbel.sdk.context import call_of
+from umbel.frameworks.flower.conversion import _choose_metrics
+from umbel.frameworks.flower.message_style import FlowerReply
+from umbel.sdk.reported_metrics import valid_metrics
 
 from .reference import flower
 
-METRICS = {"epsilon": 3.0, "worst": 0.5, "correct": 4, "accuracy": 0.8, "other": 1.0}
+METRICS = {"epsilon": 3.0, "worst": 0.5, "correct": 4, "accuracy": 0.8, "other": 1.0, "margin": 2.0}
 
 
 def combined(replies: list[tuple[int, Any]]) -> dict[str, float]:
@@ -25,6 +28,7 @@ def combined(replies: list[tuple[int, Any]]) -> dict[str, float]:
         "worst": min(column("worst")),
         "correct": sum(column("correct")),
         "accuracy": sum(column("correct")) / sum(weight for weight, _ in replies),
+        "margin": float(np.average(column("margin"), weights=[weight for weight, _ in replies])),
     }
 
 
@@ -65,28 +69,38 @@ def context() -> umbel.Context:
     return umbel.Context(silo="a", dataset=umbel.Dataset("partition-1-of-3"), round=1, strategy="FedAvg")
 
 
+def extract_plan(client: Any) -> Any:
+    return client._get_plan(context())[0]
+
+
 @pytest.mark.parametrize("make", [with_messages, lambda: legacy(fit_metrics_aggregation_fn=combined)])
-def test_what_the_app_does_not_average_is_left_out_with_a_notice(make: Any) -> None:
-    ctx = context()
-    assert make().fit({"0": np.zeros(1)}, ctx).metrics == {"accuracy": 0.8, "other": 1.0}
-    notices = {remark.about: remark.text for remark in call_of(ctx).report.remarks}
-    assert notices.keys() == {"train epsilon", "train worst", "train correct", "train accuracy"}
-    assert "is shown as a weighted mean" in notices["train accuracy"]
-    assert "takes its maximum" in notices["train epsilon"]
+def test_a_manifest_declares_only_what_the_app_averages(make: Any) -> None:
+    differences: list[str] = []
+    entries = _choose_metrics([FlowerReply({}, 5, METRICS)], extract_plan(make()), differences)
+    assert entries == ["accuracy", {"name": "margin", "mean": True}]
+    assert "correct, epsilon, other, worst" in differences[0]
 
 
 def test_each_phase_has_its_own_function() -> None:
-    client, ctx, model = legacy(evaluate_metrics_aggregation_fn=combined), context(), {"0": np.zeros(1)}
-    assert client.evaluate(model, ctx).metrics == {"loss": 0.1, "accuracy": 0.8, "other": 1.0}
-    assert client.fit(model, ctx).metrics == METRICS
-    assert "evaluate epsilon" in [remark.about for remark in call_of(ctx).report.remarks]
+    def average(replies: list[tuple[int, Any]]) -> dict[str, float]:
+        return {name: np.average([it[name] for _, it in replies], weights=[n for n, _ in replies]) for name in METRICS}
+
+    plan = extract_plan(legacy(fit_metrics_aggregation_fn=average, evaluate_metrics_aggregation_fn=combined))
+    replies = [FlowerReply({}, 5, METRICS), FlowerReply({}, 5, METRICS)]
+    assert {"name": "epsilon", "mean": True} in _choose_metrics(replies[:1], plan, [])
+    assert _choose_metrics(replies, plan, []) == ["accuracy", {"name": "margin", "mean": True}]
 
 
-def test_declared_means_are_sent_without_a_trial_of_the_apps_function() -> None:
-    calls: list[Any] = []
-    client, ctx = legacy(["accuracy"], evaluate_metrics_aggregation_fn=calls.append), context()
-    assert client.evaluate({"0": np.zeros(1)}, ctx).metrics == {"loss": 0.1, "accuracy": 0.8}
-    assert client.fit({"0": np.zeros(1)}, ctx).metrics == {"accuracy": 0.8}
-    assert (calls, call_of(ctx).report.remarks) == ([], ())
+@pytest.mark.parametrize(("means", "codes"), [(None, [METRIC_NOT_POOLED]), (["margin"], [])])
+def test_means_counts_as_a_declaration(means: Any, codes: list[Any]) -> None:
+    client, model, ranges = legacy(means), {"0": np.zeros(1)}, {"loss": (0, 9), "margin": (0, 9)}
+    evaluated = client.evaluate(model, context()).metrics
+    _, remarks = valid_metrics(evaluated, ranges, "evaluate", pooled_only=["margin"])
+    assert [remark.code for remark in remarks if remark.code] == codes
+    sent, _ = valid_metrics(client.fit(model, context()).metrics, ranges, "fit", pooled_only=["margin"])
+    assert sent == ({"margin": 2.0} if means else {})
+
+
+def test_means_is_a_list() -> None:
     with pytest.raises(FlowerError, match="pass a list of names"):
         legacy("accuracy")

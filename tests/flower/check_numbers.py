@@ -107,6 +107,7 @@ app.fit = crashing
 
 def test_state_survives_a_restart_of_a_real_silo(tmp_path: Path) -> None:
     job = converted("ridge", tmp_path)
+    job.write_text(job.read_text().replace("metrics: []", "metrics: [{name: trainings, mean: true}]"))
     client = job.with_name("umbel_client.py")
     client.write_text(client.read_text() + CRASH)
     run, expected = umbel.run(job, out=tmp_path / "run"), on_flower("ridge", RIDGE)

@@ -65,7 +65,10 @@ ROUNDS = 2
 WEIGHTS = 40_000  # enough for an update to be compressed
 AUTHORITY = pki.Authority.generate()
 SERVER_NAME = pki.server_name("neighbors", "default")
-METRICS = [{"name": name, "min": 0, "max": 1, "better": "Higher"} for name in ("accuracy", "recall", "auc", "score")]
+METRICS = [
+    {"name": name, "min": 0, "max": 1, "better": "Higher", "mean": True}
+    for name in ("accuracy", "recall", "auc", "score")
+]
 CLOCKS = re.compile(r"seconds|^(time|started|finished|ended|created)$", re.IGNORECASE)
 
 

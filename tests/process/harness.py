@@ -43,7 +43,7 @@ def manifest(silos: Sequence[str] = ("silo-1", "silo-2", "silo-3"), **spec: Any)
         "app": {"client": "controlled:app", "config": {"size": 64}},
         "seed": 7,
         "rounds": {"total": 3, "timeoutSeconds": 120},
-        "metrics": [{"name": "draw", "min": 0, "max": 1}],
+        "metrics": [{"name": "draw", "min": 0, "max": 1, "mean": True}],
         "silos": silo_entries(silos, "data-of-{silo}"),
         **spec,
     }

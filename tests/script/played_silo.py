@@ -14,6 +14,7 @@ from umbel.script.loop_run import LoopRun
 from umbel.script.messages import MODEL, Checkpoint, LoopReached, ScriptTask, TopReached, Trained, Validated
 from umbel.script.trainers import TrainerRun
 from umbel.script.weights import digest_of
+from umbel.sdk.reported_metrics import Remark
 
 from .script_client import Steps
 from .study import Study
@@ -120,6 +121,8 @@ class PlayedSilo:
     def send(self, message: Any) -> None:
         if isinstance(message, TopReached):
             self.resumed = Checkpoint(message.folder, at_top=True)
+        elif isinstance(message, Remark):
+            self.remarks.add(message.code.name if message.code else message.about)
 
     def remark(self, about: str, text: str) -> None:
         self.remarks.add(about)

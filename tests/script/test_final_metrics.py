@@ -42,7 +42,7 @@ for epoch in script.rounds(range(2), model, examples=50):
 """
 MEAN_N = (10 * 1 + 20 * 2 + 30 * 3) / 60
 TEST_LOSS = (30 * 49 + 20 * 98 + 10 * 147) / 60
-METRICS = [{"name": "test_loss"}]
+METRICS = [{"name": "test_loss", "mean": True}]
 
 
 def make_study(folder: Path, ending: str) -> Study:
@@ -145,7 +145,7 @@ def test_a_final_report_without_new_names_keeps_the_gains_with_local_parameters(
     source = path.read_text().replace('{"w": np.zeros(1)}', '{"w": np.zeros(1), "own": np.zeros(1)}')
     path.write_text(source.replace("10 * n, loss=", "10 * n, auc=np.nan, loss="))  # the loop publishes no auc
     spec = {"model": {"localParameters": ["own"]}, "results": {"bySilo": True, "compareWith": ["Alone"]}}
-    run = study.simulate("train.py", "{data}", metrics=[{"name": "auc"}], **spec)
+    run = study.simulate("train.py", "{data}", metrics=[{"name": "auc", "mean": True}], **spec)
     assert read_recorded(run) == pytest.approx({"loss": MEAN_N / 2})
     gains = json.loads((run.path / "model.record.json").read_text())["gains"]
     assert {gain["metric"]: gain["silos"] for gain in gains} == {"loss": 3, "auc": 0}

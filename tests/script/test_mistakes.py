@@ -286,16 +286,13 @@ def test_a_second_loop_is_pointed_to_sweeps(silo_with: Any) -> None:
         silo.train()
 
 
-def test_a_plain_recall_gets_a_notice_in_a_scripts_terms(tmp_path: Path, capfd) -> None:
+def test_a_plain_recall_fails_the_job(tmp_path: Path) -> None:
     body = """
 for epoch in script.rounds(range(1), model, examples=100):
     script.exchange()
     script.report(20, recall=0.5)
 """
-    simulate(tmp_path, body, metrics=[{"name": "recall"}])
-    output = " ".join("".join(capfd.readouterr()).split())
-    assert "the script's validation: metric recall is released as a mean" in output
-    assert "can reveal each silo's value" in output
+    assert simulate(tmp_path, body, metrics=[{"name": "recall"}]).code == "MetricNotPooled"
 
 
 def test_a_second_report_is_refused_if_the_loop_goes_on(tmp_path: Path) -> None:

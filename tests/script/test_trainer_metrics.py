@@ -122,7 +122,7 @@ def test_keras(silo: PoolingSilo, in_job: bool) -> None:
     data = (x, np.tile(y, 2))
     (script.attach(model) if in_job else model).fit(*data, epochs=2, validation_data=data, callbacks=callbacks)
     assert stopping.best == pytest.approx(POOLED if in_job else roc_auc_score(Y, X))
-    assert silo.remarks == ({"val_f1_score dropped", "val_recall not pooled"} if in_job else set())
+    assert silo.remarks == ({"MetricNotANumber", "MetricLoggedTooLate"} if in_job else set())
 
 
 def test_transformers(silo: PoolingSilo) -> None:

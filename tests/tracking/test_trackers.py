@@ -73,7 +73,8 @@ def url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 
 def job(name: str = "job", **tracking: str) -> Any:
-    return umbel.Job("adding:app", name=name, rounds=3, metrics=["rare"], config={"step": 2}, tracking=tracking)
+    metrics = [{"name": "rare", "mean": True}]
+    return umbel.Job("adding:app", name=name, rounds=3, metrics=metrics, config={"step": 2}, tracking=tracking)
 
 
 def manifest(folder: Path, made: Any) -> Path:

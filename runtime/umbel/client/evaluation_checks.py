@@ -7,8 +7,10 @@ from typing import Any
 
 from umbel.client.evaluation_client import EvaluationClient, defines
 from umbel.client.scripts.client import ScriptClient
-from umbel.sdk.api import Client, Unsuitable
+from umbel.common.contracts.failure_codes import METRIC_NOT_POOLED
+from umbel.sdk.api import Client, Unsuitable, WrongResult
 from umbel.sdk.metric_rules import MetricRules
+from umbel.sdk.plain_numbers import find_plain
 from umbel.sdk.reported_metrics import as_count
 
 TO_EVALUATE = "or to only evaluate, set role: Evaluate on every silo and set spec.rounds.total to 0"
@@ -50,6 +52,8 @@ def _check_report(examples: int, metrics: Mapping[str, float], job: Mapping[str,
         raise Unsuitable(f"spec.model.initial: a script that calls only `report` would not get this model; {remedy}")
     if undeclared := sorted(metrics.keys() - set(job["metrics"])):
         raise Unsuitable(f"spec.metrics: lacks {', '.join(undeclared)}, which the script passes to `report`; add it")
+    if plain := find_plain(metrics, job["pooled_only"]):
+        raise WrongResult(METRIC_NOT_POOLED, ", ".join(plain))
     count = as_count(examples)
     if count is None:
         raise Unsuitable(

@@ -320,8 +320,12 @@ class Caller(ABC):
         return not self.in_place or bool(self.job.algorithm) or batch.training_loss
 
     def check_metrics(self, silo: str, method: str, returned: object) -> dict[str, float]:
-        """Returns the valid ones among the metrics that ``method`` has returned, and shows notices about the others."""
-        metrics, remarks = reported_metrics.valid_metrics(returned, self.job.ranges, method)
+        """Returns the metrics that may be sent, and shows notices about the others. Raises WrongResult."""
+        rules = self.job.metric_rules
+        pooled_only = rules.pooled_only
+        if rules.strategy_scalars and method.startswith("fit"):
+            pooled_only = [name for name in pooled_only if name not in rules.strategy_scalars]
+        metrics, remarks = reported_metrics.valid_metrics(returned, self.job.ranges, method, pooled_only)
         if method == "evaluate" and not (metrics or remarks):
             remarks = [reported_metrics.NOTHING]
         for remark in remarks:

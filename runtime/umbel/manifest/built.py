@@ -32,7 +32,8 @@ class Job:
         name: The job's name.
         rounds: The number of rounds.
         strategy: The name of the strategy, such as ``"FedAdam"``. The default is FedAvg.
-        metrics: The names of the metrics that may be released besides ``loss``.
+        metrics: The names of the metrics that may be released besides ``loss``. To declare a mean over examples, write
+            ``{"name": "top5", "mean": True}``.
         config: Settings for the client, which gets them as ``ctx.config``.
         silos: The names of the silos, or their number. The default is three: ``silo-1``, ``silo-2`` and ``silo-3``.
             Each silo's dataset has the silo's name.

@@ -155,7 +155,7 @@ class Evaluations:
 
     Attributes:
         num_examples: The number of examples that each client has evaluated.
-        metrics: A mean for each client, by the metric's name.
+        metrics: A mean for each client, or a list of results of `umbel.metrics`, by the metric's name.
 
     Example:
         Two clients, each with four examples:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
@@ -10,6 +10,7 @@ from umbel.common.contracts.subgroup_levels import MISSING, Subgroups
 from umbel.sdk.api import Unsuitable
 from umbel.sdk.metric_kinds.numbers import ConcordanceDifference
 from umbel.sdk.metric_kinds.registry import find_kind
+from umbel.sdk.plain_numbers import list_pooled_only
 from umbel.sdk.pooled import MEAN, TOO_LARGE, Pooled
 
 if TYPE_CHECKING:  # a client starts without pydantic
@@ -24,18 +25,24 @@ class MetricRules:
 
     Attributes:
         server_has_concordance_variance: Whether the server lists that feature of the protocol.
+        pooled_only: The metrics that the job does not declare as means.
+        strategy_scalars: The names of the values that the strategy needs with each update. They are not published.
     """
 
     is_evaluation_job: bool = False
     has_noise: bool = False
     subgroups: Subgroups = field(default_factory=dict)
     server_has_concordance_variance: bool = True
+    pooled_only: Sequence[str] = ()
+    strategy_scalars: Sequence[str] = ()
 
     @classmethod
     def of(cls, job: FederatedJob) -> MetricRules:
         spec = job.spec
         has_noise = spec.privacy.differential_privacy is not None
-        return cls(spec.only_evaluates, has_noise, dict(spec.results.subgroups or {}))
+        return cls(
+            spec.only_evaluates, has_noise, dict(spec.results.subgroups or {}), pooled_only=list_pooled_only(job)
+        )
 
     def apply(self, examples: int, metrics: dict[str, float]) -> dict[str, float]:
         """Returns the metrics as they may be sent.

@@ -1,23 +1,22 @@
 """Checks the metrics and counts that the user's code returns, and explains which of them do not count.
 
-Each metric is checked on its own: an invalid one is left out, and the others are sent. Values are sent as they were
-measured. The server clips them to their ranges, for clients in all languages. Here the silo's own people are only told
-about it, because they can change the code.
+Only declared metrics are sent, as they were measured. The server clips them to their ranges, for clients in all
+languages. An evaluation that would publish a wrong number, or lose a declared one, fails the job.
 """
 
 from __future__ import annotations
 
 import math
-import re
 from collections.abc import Collection, Iterator, Mapping
 from difflib import get_close_matches
 from functools import lru_cache
 from itertools import accumulate
 from typing import Any, NamedTuple
 
-from umbel.common.contracts.failure_codes import FailureCode
+from umbel.common.contracts.failure_codes import METRIC_NOT_A_NUMBER, METRIC_NOT_POOLED, FailureCode
 from umbel.errors import UmbelError
 from umbel.sdk.metric_kinds.registry import get_layout
+from umbel.sdk.plain_numbers import find_plain
 from umbel.sdk.pooled import MEAN, TOO_LARGE, Pooled
 
 EXACT = 2**53  # integers below it are the same as floats
@@ -28,10 +27,9 @@ PREFIXES = {  # that frameworks put before the names of metrics, by the client's
     "fit": ("train_", "train/"),
     "evaluate": tuple(f"{word}{joint}" for word in ("eval", "val", "valid", "validation", "test") for joint in "_/"),
 }
-NO_MEANS = re.compile(
-    r"(?<![a-z])(auc|auroc|auprc|f1|recall|precision|sensitivity|specificity|ppv|npv|balanced|mcc|matthews|kappa|miou"
-    r"|map|rmse|r2|pearsonr?|spearmanr?|c_index|concordance|perplexity|dice|iou|jaccard|hausdorff|hd95)(?![a-z])",
-    re.I,
+NOT_IN_TRAINING = (
+    "is not published for training, where metrics are only averaged; if it is a mean over examples, set mean: true in "
+    "spec.metrics"
 )
 
 Ranges = Mapping[str, tuple[float, float]]  # (min, max) by name; infinite where none is declared
@@ -55,9 +53,15 @@ NOTHING = Remark("nothing", "there are no metrics, so nothing is evaluated; retu
 
 
 class WithRemarks(dict[str, Any]):
-    """A dict of metrics by name, with an adapter's ``remarks`` about them. The remarks stay in the silo."""
+    """A dict of metrics by name, with what an adapter knows about them.
+
+    Attributes:
+        remarks: Notices, which stay in the silo.
+        means: The names that the user's code declares as means over examples.
+    """
 
     remarks: tuple[Remark, ...] = ()
+    means: Collection[str] = ()
 
 
 class ScriptMetrics(dict[str, float]):
@@ -135,60 +139,54 @@ def with_declared_names(returned: Any, declared: Collection[str], method: str) -
     return named
 
 
-@lru_cache(maxsize=64)
-def _no_means(names: tuple[str, ...]) -> tuple[Remark, ...]:
-    text = (
-        "is released as a mean over the silos, which can be far from its value on the pooled data, and whose digits "
-        "can reveal each silo's value, even under secure aggregation; see umbel.metrics, which avoids both"
-    )
-    return tuple(Remark(f"{name} mean", f"metric {name} {text}") for name in names if NO_MEANS.search(name))
-
-
-def valid_metrics(returned: Any, ranges: Ranges, method: str = "") -> tuple[dict[str, float], list[Remark]]:
-    """Returns the metrics to send, and remarks about the other metrics for the silo's log.
+def valid_metrics(
+    returned: Any, ranges: Ranges, method: str = "", pooled_only: Collection[str] = ()
+) -> tuple[dict[str, float], list[Remark]]:
+    """Returns the metrics to send, and remarks about the others. A remark with a code has to fail the job.
 
     A NaN is sent too. The server ignores and counts it.
 
     Args:
         ranges: The range of every metric that the server uses. It is empty if the server has not sent the ranges.
         method: The client's method that returned the metrics.
+        pooled_only: The metrics that the job does not declare as means.
     """
-    of_adapter = returned.remarks if isinstance(returned, WithRemarks) else ()
     if returned is None or (type(returned) is dict and not returned):
         return {}, []
+    is_evaluation = method.startswith("evaluate")
     if not callable(getattr(returned, "items", None)):
         text = f"the metrics are of type {type(returned).__name__}, so none counts; return numbers by name, as a dict"
-        return {}, [Remark("metrics", text)]
-    pools = method == "evaluate"
-    method = method.removesuffix("_many")
-    returned = with_declared_names(returned, ranges or ["loss"], method)
+        return {}, [Remark("metrics", text, METRIC_NOT_A_NUMBER if is_evaluation else None, of_data=True)]
+    remarks = list(returned.remarks) if isinstance(returned, WithRemarks) else []
+    if isinstance(returned, WithRemarks):
+        pooled_only = [name for name in pooled_only if name not in returned.means]
+    named = with_declared_names(returned, ranges or ["loss"], method.removesuffix("_many"))
+    values = {str(key): value for key, value in named.items()}
     metrics: dict[str, float] = {}
-    remarks = list(of_adapter)
-    for key, value in returned.items():
-        name = str(key)
+    for name, value in values.items():
+        if not _is_sent(name, value, ranges):
+            continue
+        if not is_evaluation and name in pooled_only and not (isinstance(value, Pooled) and value.kind == MEAN):
+            remarks.append(Remark(f"{name} no mean", f"metric {name} {NOT_IN_TRAINING}"))
+            continue
         try:
-            metrics[name] = value if pools and isinstance(value, Pooled) else as_float(value)
+            metrics[name] = value if is_evaluation and isinstance(value, Pooled) else as_float(value)
         except NotANumber as error:
-            if not ranges or name in ranges:
-                remarks.append(Remark(f"{name} dropped", f"metric {name} {error}, so it does not count"))
-    plain = tuple(name for name in metrics if name in ranges and not isinstance(metrics[name], Pooled))
-    if ranges:
-        names = [str(key) for key, _ in returned.items()]
-        missing = tuple(name for name in names if name not in ranges)
-        if missing:
-            remarks.append(_undeclared(missing, tuple(name for name in ranges if name not in names)))
-        remarks += (remark for name in plain for remark in _beyond(name, metrics[name], ranges[name]))
-    if method == "evaluate":
-        remarks += _no_means(plain)
-        remarks += (
-            remark for name, value in metrics.items() if isinstance(value, Pooled) for remark in _of_pooled(name, value)
-        )
-    sent = {name: value for name, value in metrics.items() if _is_sent(name, value, ranges)}
-    for name in _too_large(sent):
-        sent[name] = Pooled.empty(TOO_LARGE)
+            code = METRIC_NOT_A_NUMBER if is_evaluation and value is not None else None
+            remarks.append(
+                Remark(f"{name} dropped", f"metric {name} {error}, so it does not count", code, of_data=True)
+            )
+    if ranges and (missing := tuple(name for name in values if name not in ranges)):
+        remarks.append(_undeclared(missing, tuple(name for name in ranges if name not in values)))
+    if is_evaluation and (plain := ", ".join(find_plain(metrics, pooled_only))):
+        remarks.append(Remark(f"{plain} plain", plain, METRIC_NOT_POOLED, of_data=True))
+    for name, value in metrics.items():
+        remarks += _of_pooled(name, value) if isinstance(value, Pooled) else _beyond(name, value, ranges.get(name))
+    for name in _too_large(metrics):
+        metrics[name] = Pooled.empty(TOO_LARGE)
         text = f"metric {name} does not count, because the pooled metrics have more than {MOST_CELLS:,} counts together"
         remarks.append(Remark(f"{name} too large", f"{text}; round the scores, or measure fewer classes or subgroups"))
-    return sent, remarks
+    return metrics, remarks
 
 
 def _of_pooled(name: str, value: Pooled) -> Iterator[Remark]:
@@ -234,7 +232,9 @@ def _undeclared(missing: tuple[str, ...], unused: tuple[str, ...]) -> Remark:
     return Remark(f"undeclared {' '.join(missing)}", text)
 
 
-def _beyond(name: str, value: float, ends: tuple[float, float]) -> Iterator[Remark]:
+def _beyond(name: str, value: float, ends: tuple[float, float] | None) -> Iterator[Remark]:
+    if ends is None:
+        return
     low, high = ends
     counted = min(max(value, low), high)
     if not math.isfinite(counted):
@@ -250,9 +250,9 @@ def _range(low: float, high: float) -> str:
     return f"at least {low:g}" if math.isinf(high) else f"{low:g} to {high:g}"
 
 
-def _is_sent(name: str, value: float, ranges: Ranges) -> bool:
-    """Counts stay in the silo unless the job declares their metric."""
-    return name in ranges if isinstance(value, Pooled) else _is_text(name)
+def _is_sent(name: str, value: object, ranges: Ranges) -> bool:
+    """A metric stays in the silo unless the job declares it. Without ranges, only the server can tell."""
+    return name in ranges if ranges else not isinstance(value, Pooled) and _is_text(name)
 
 
 def _is_text(name: str) -> bool:

@@ -155,7 +155,7 @@ def welcome(
         features: The features in the client's Hello.
     """
     down, up = layouts
-    metrics = [pb.Metric(name=m.name, min=m.min, max=m.max) for m in job.spec.metrics]
+    metrics = [pb.Metric(name=m.name, min=m.min, max=m.max, pooled_only=not m.is_mean) for m in job.spec.metrics]
     noise = noise_of(job)
     return pb.ServerMessage(
         welcome=pb.Welcome(

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
+from itertools import filterfalse
 from typing import Any, cast
 
 import numpy as np
@@ -15,6 +17,8 @@ from umbel.core.task_batch import Bytes, FailedCall, JoinedJob, Measurement, Tas
 from umbel.sdk.api import Client
 from umbel.sdk.gradient_additions import GradientAdditions
 from umbel.sdk.many import Cohort, Evaluations, ManyClients, Updates
+from umbel.sdk.pooled import Pooled
+from umbel.sdk.reported_metrics import with_declared_names
 from umbel.sdk.seeding import seed_globals
 from umbel.simulation.clients import ClientError, fault_of
 from umbel.simulation.one_by_one import OneByOne
@@ -61,8 +65,7 @@ class BatchedClients(OneByOne):
             self.remark(work.silos[0], MODEL, f"`fit_many` {proximal_notice.IGNORED}", proximal_notice.IGNORED)
         self._copy_back(returned.parameters, parameters)
         done, planned = cohort.steps_done
-        metrics = _of_each(returned.metrics, count)
-        self.check_metrics(work.silos[0], "fit_many", metrics[0])  # all have the same names
+        metrics = self._split_metrics(work.silos, "fit", returned.metrics)
         states = [*work.states] or [{}] * count
         if private:
             states = [
@@ -100,9 +103,23 @@ class BatchedClients(OneByOne):
         if not isinstance(evaluations, Evaluations):
             raise ClientError(f"`evaluate_many` returned {type(evaluations).__name__}; return umbel.Evaluations(…)")
         examples = np.broadcast_to(np.asarray(evaluations.num_examples), count).tolist()
-        metrics = _of_each(evaluations.metrics, count)
-        self.check_metrics(work.silos[0], "evaluate_many", metrics[0])
+        metrics = self._split_metrics(work.silos, "evaluate", evaluations.metrics)
+        if _has_pooled(evaluations.metrics):
+            metrics = [self.job.metric_rules.apply(n, dict(own)) for n, own in zip(examples, metrics, strict=True)]
         return [Measurement(int(n), of_one) for n, of_one in zip(examples, metrics, strict=True)]
+
+    def _split_metrics(
+        self, silos: Sequence[str], method: str, metrics: Mapping[str, Any]
+    ) -> list[Mapping[str, float]]:
+        """Returns the metrics that each client may send. Raises WrongResult."""
+        named = with_declared_names(metrics or {}, self.job.ranges, method)
+        columns = {name: _to_column(values, len(silos)) for name, values in named.items()}
+        check = partial(self.check_metrics, silos[0], f"{method}_many")
+        if _has_pooled(columns):
+            return [check(row) for row in _to_rows(columns)]
+        # All clients have the same names, so one value of each metric is checked.
+        sent = check({name: next(filterfalse(math.isnan, values), math.nan) for name, values in columns.items()})
+        return _to_rows({name: columns[name] for name in columns if name in sent}) or [{}] * len(silos)
 
     def _call(self, method: str, *arguments: Any) -> Any:
         """Call a method of the user's client. Raises ClientError, which ends the simulation, as all clients share the
@@ -148,11 +165,23 @@ def _views(layout: Layout, rows: Bytes | None) -> dict[str, Any] | None:
     return None if rows is None else dict(tensors_of(layout, np.atleast_2d(rows)))
 
 
-def _of_each(metrics: Mapping[str, Any], count: int) -> list[Mapping[str, float]]:
-    if not metrics:
-        return [{}] * count
+def _is_pooled(values: Any) -> bool:
+    return isinstance(values, list | tuple) and any(isinstance(value, Pooled) for value in values)
+
+
+def _has_pooled(metrics: Mapping[str, Any] | None) -> bool:
+    return any(map(_is_pooled, (metrics or {}).values()))
+
+
+def _to_column(values: Any, count: int) -> list[float]:
+    """Returns one value for each client. Results of `umbel.metrics` keep their counts."""
+    if _is_pooled(values) and len(values) == count:
+        return list(values)
     try:
-        columns = [np.broadcast_to(np.asarray(values, dtype=float), count).tolist() for values in metrics.values()]
+        return list(np.broadcast_to(np.asarray(values, dtype=float), count).tolist())
     except ValueError as error:
         raise ClientError(f"each metric must have one number per client: {error}") from None
-    return [dict(zip(metrics, values, strict=True)) for values in zip(*columns, strict=True)]
+
+
+def _to_rows(columns: Mapping[str, list[float]]) -> list[Mapping[str, float]]:
+    return [dict(zip(columns, values, strict=True)) for values in zip(*columns.values(), strict=True)]

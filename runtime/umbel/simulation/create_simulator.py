@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
 
+from umbel.aggregation.metric_total import UNBOUNDED
 from umbel.aggregation.single_updates import SingleUpdateStrategy
 from umbel.algorithms import with_forces
 from umbel.algorithms.algorithm import Algorithm
@@ -155,8 +156,11 @@ def _check_dp_sgd(app: Client, plan: SimulationPlan, job: JoinedJob) -> None:
 def _with_server_settings(job: JoinedJob, plan: SimulationPlan, server: GlobalModel) -> JoinedJob:
     """Adds what a server would tell its silos about the strategy and the network."""
     spec = plan.job.spec
+    scalars = sorted(server.strategy.scalars)
     return replace(
         job,
+        ranges={**dict.fromkeys(scalars, UNBOUNDED), **job.ranges},
+        metric_rules=replace(job.metric_rules, strategy_scalars=scalars),
         algorithm=spec.strategy.name if isinstance(server.strategy, Algorithm) else "",
         parameters=dict(server.strategy.parameters),
         broadcasts=server.query.broadcasts,

@@ -172,7 +172,7 @@ def test_a_failed_job_is_named_and_counts_with_its_rounds(folder: Path, capsys: 
 
 def test_a_metric_that_one_job_lacks_is_missing(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     one = manifest(folder / "one.yaml")
-    other = manifest(folder / "other.yaml", ("name: accuracy", "name: recall"))
+    other = manifest(folder / "other.yaml", ("name: accuracy", "name: recall, mean: true"))
     assert compare(one, other, "--target", "accuracy=0.2", out=folder / "out") == exit_codes.DONE
     rows = shown(capsys.readouterr().out)
     assert rows["job"][:3] == ["loss", "accuracy", "recall"]

@@ -8,6 +8,8 @@ from typing import Any
 import numpy as np
 import pytest
 
+from umbel import metrics
+from umbel.common.contracts.failure_codes import METRIC_NOT_A_NUMBER, METRIC_NOT_POOLED
 from umbel.sdk import reported_metrics
 
 INF = math.inf
@@ -79,7 +81,8 @@ def test_a_value_that_is_not_finite_is_sent_and_reported() -> None:
 
 
 def test_undeclared_names_are_reported_together_with_similar_declared_ones() -> None:
-    _, (remark,) = reported_metrics.valid_metrics({"MAE": 12.0, "support": {"yes": 50}, 3: 1.0}, RANGES)
+    found, (remark,) = reported_metrics.valid_metrics({"MAE": 12.0, "support": {"yes": 50}, 3: 1.0}, RANGES)
+    assert found == {}
     assert remark.text.startswith("MAE (did you mean mae?), support, 3 are not metrics of this job")
 
 
@@ -90,6 +93,36 @@ def test_no_name_is_reported_if_the_server_does_not_tell_the_declared_ones() -> 
 def test_a_name_that_cannot_be_sent_is_left_out_alone() -> None:
     found, _ = reported_metrics.valid_metrics({"loss": 1.0, "\ud800": 2.0}, RANGES)
     assert found == {"loss": 1.0}
+
+
+@pytest.mark.parametrize(
+    ("returned", "codes"),
+    [
+        ({"f1": 0.5}, [METRIC_NOT_POOLED]),
+        ({"val_f1": np.float32(0.5)}, [METRIC_NOT_POOLED]),
+        ({"f1": round(metrics.f1([0, 1], [0, 1]), 2)}, [METRIC_NOT_POOLED]),
+        ({"f1": metrics.f1([0, 1], [0, 1])}, []),
+        ({"f1": math.nan}, []),
+        ({"f1": None}, []),
+        ({"mae": 0.5, "undeclared": [0.1, 0.2]}, []),
+        ({"mae": [0.1, 0.2]}, [METRIC_NOT_A_NUMBER]),
+        (0.5, [METRIC_NOT_A_NUMBER]),
+    ],
+    ids=str,
+)
+def test_an_evaluation_fails_rather_than_publish_a_wrong_number_or_lose_one(returned: Any, codes: list[Any]) -> None:
+    _, remarks = reported_metrics.valid_metrics(returned, RANGES, "evaluate", pooled_only=["f1"])
+    assert [remark.code for remark in remarks if remark.code] == codes
+    assert all(remark.of_data for remark in remarks if remark.code)  # so a private silo does not fail
+
+
+@pytest.mark.parametrize(
+    ("value", "sent"), [(0.5, {}), (metrics.f1([0, 1], [0, 1]), {}), (metrics.mean([0, 1]), {"f1": 0.5})], ids=str
+)
+def test_training_sends_only_means_and_never_fails(value: float, sent: dict[str, float]) -> None:
+    found, remarks = reported_metrics.valid_metrics({"f1": value, "mae": [0.1, 0.2]}, RANGES, "fit", pooled_only=["f1"])
+    assert found == sent
+    assert not any(remark.code for remark in remarks)
 
 
 @pytest.mark.parametrize("returned", [0.5, [0.5, 0.6], "loss"], ids=str)

@@ -36,6 +36,7 @@ class Counting(Checker):
 app, counting = Checker(), Counting()
 """
 SCRIPT = {"app": {"script": "validate.py"}}
+MEAN = {"metrics": [{"name": "m", "mean": True}]}
 FROM_FILE = {"model": {"initial": {"from": "Checkpoint", "uri": "model.safetensors"}}}
 TRAINING = {"rounds": {"total": 1}, "silos": [{"name": name, "dataset": "d"} for name in "abc"]}
 
@@ -95,7 +96,11 @@ def test_the_template_describes_an_evaluation():
         (SCRIPT | TRAINING, "`report` is called outside the loop"),
         (SCRIPT | FROM_FILE, "would not get this model"),
         (SCRIPT | {"metrics": []}, "spec.metrics: lacks m"),
-        (SCRIPT | {"results": {"subgroups": {"sex": ["female"]}}}, "declares sex, but no declared metric uses it"),
+        (SCRIPT, "MetricNotPooled"),
+        (
+            SCRIPT | MEAN | {"results": {"subgroups": {"sex": ["female"]}}},
+            "declares sex, but no declared metric uses it",
+        ),
     ],
 )
 def test_mistakes_are_found_before_the_job_starts(changes, message):

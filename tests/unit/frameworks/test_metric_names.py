@@ -1,4 +1,4 @@
-"""The names that frameworks give to metrics, and metrics whose mean over the silos misleads."""
+"""The names that frameworks give to metrics."""
 
 from __future__ import annotations
 
@@ -21,12 +21,3 @@ def test_a_prefix_is_understood_if_it_leaves_no_doubt(method, returned, counted)
     found, remarks = valid_metrics(returned, ranges, method)
     assert {name: found[name] for name in ranges if name in found} == counted
     assert bool(remarks) == (len(counted) < len(returned))
-
-
-@pytest.mark.parametrize(
-    ("name", "told"), [("auc", 1), ("macro_F1", 1), ("recall", 1), ("dice", 1), ("accuracy", 0), ("sauce", 0)]
-)
-def test_a_metric_that_is_no_mean_gets_a_notice(name, told):
-    found, remarks = valid_metrics({name: 0.5}, {name: (0, 1)}, "evaluate")
-    assert found == {name: 0.5}
-    assert sum("mean over the silos" in remark.text for remark in remarks) == told

@@ -255,6 +255,20 @@ def test_lightning_as_its_tutorials_write_it(tmp_path):
     assert isinstance(silo.app.evaluate(silo.model, silo.context()).metrics["val_recall"], Pooled)
 
 
+def test_lightning_adds_up_a_pooled_metric_that_is_logged_for_each_batch():
+    stack = Lightning()
+
+    class ByBatch(type(stack.module())):
+        def validation_step(self, batch, index):
+            # The first of eight batches has two positives, and misses both. Each other batch finds its one positive.
+            labels, predicted = ([1, 1], [0, 0]) if index == 0 else ([1, 0], [1, 0])
+            self.log("val_recall", umbel.metrics.recall(labels, predicted), batch_size=2)
+
+    silo = Silo(stack.adapter(ByBatch))
+    recall = silo.app.evaluate(silo.model, silo.context()).metrics["val_recall"]
+    assert (type(recall), recall) == (Pooled, pytest.approx(7 / 9))
+
+
 def test_a_schedule_with_a_frequency_equals_that_of_the_plain_script():
     stack = Lightning()
 

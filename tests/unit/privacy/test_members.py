@@ -162,6 +162,6 @@ def test_a_simulation_whose_trainings_are_spent_has_the_metrics_of_its_last_mode
 
 
 def test_the_console_says_that_a_metric_is_withheld_because_no_member_has_it(tmp_path: Path, capsys) -> None:
-    manifest = job(tmp_path, 1000, metrics=[{"name": "acuracy", "min": 0, "max": 1}])
+    manifest = job(tmp_path, 1000, metrics=[{"name": "acuracy", "min": 0, "max": 1, "mean": True}])
     umbel.simulate(manifest, out=tmp_path / "out")
     assert "stand out from the noise" in "".join(capsys.readouterr())

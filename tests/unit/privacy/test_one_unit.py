@@ -119,6 +119,12 @@ def test_which_counts_are_sent_does_not_show_whether_there_is_a_positive(positiv
     assert [it.about for it in found.remarks] == ["recall not counted"] * (1 - positives)
 
 
+def test_a_plain_recall_is_not_counted_and_fails_only_a_simulation_or_trial():
+    found = evaluate_per_example(lambda _: {"recall": 1.0}, loader(SCORES, LABELS), {"recall": (0, 1)})
+    assert found["recall"].shares.tolist() == [0, 0]
+    assert [(it.code.name, it.of_data) for it in found.remarks] == [("MetricNotCounted", True)]
+
+
 def test_the_number_of_rows_stays_in_the_silo_without_a_metric_too():
     assert (
         evaluate_per_example(

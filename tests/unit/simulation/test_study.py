@@ -70,6 +70,6 @@ def test_a_comparison_shows_each_model_at_each_site(tmp_path: Path) -> None:
 
 
 def test_a_withheld_metric_is_explained(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    run = umbel.simulate(job(tmp_path, metrics=["rare"]), out=tmp_path / "run")
+    run = umbel.simulate(job(tmp_path, metrics=[{"name": "rare", "mean": True}]), out=tmp_path / "run")
     assert "".join(capsys.readouterr()).count("not shown unless at least 3 silos") == 1
     assert "Some metrics are withheld" in (run.path / "report.html").read_text()

@@ -93,6 +93,7 @@ def stored() -> pb.ClientMessage:
 def job(welcome: pb.Welcome) -> JoinedJob:
     config = json.loads(welcome.config_json or "{}")
     model = layout(welcome.model_layout)
+    pooled_only = [m.name for m in welcome.metrics if m.pooled_only]
     return JoinedJob(
         uid=welcome.job_uid,
         seed=welcome.seed,
@@ -114,6 +115,9 @@ def job(welcome: pb.Welcome) -> JoinedJob:
             has_noise=bool(welcome.noise_json),
             subgroups=subgroups(welcome),
             server_has_concordance_variance=CONCORDANCE_VARIANCE in welcome.features,
+            pooled_only=pooled_only,
+            # Welcome lists a value that the strategy needs a second time, if it is a metric too.
+            strategy_scalars=[m.name for m in welcome.metrics if m.name in pooled_only and not m.pooled_only],
         ),
         starts_from_file=welcome.initial_model not in ("", name_initial_model(None)),
     )
@@ -166,7 +170,7 @@ def reply(running: RunningTask, job_uid: str, result: Result, length: int, codec
     named: dict[str, Any] = {"job_uid": job_uid, "round": task.round, "attempt": task.attempt, "epoch": task.epoch}
     if isinstance(result, EvaluationReply):
         named["pooled"] = {name: pb.Cells(**cells) for name, cells in result.pooled.items()}
-        return pb.Evaluation(**named, num_examples=result.num_examples, metrics=result.metrics)
+        return pb.Evaluation(**named, num_examples=result.num_examples, metrics=result.metrics, means_checked=True)
     return pb.UpdateHeader(
         **named,
         length=length,
@@ -182,5 +186,6 @@ def reply(running: RunningTask, job_uid: str, result: Result, length: int, codec
         lost_rounds=result.lost_rounds,
         gradients=result.gradients,
         scalars=result.scalars,
+        means_checked=True,
         receipt=result.receipt,
     )

@@ -6,10 +6,12 @@ Such a result (`Pooled`) also carries the counts and sums that are needed to com
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Any
 
+from umbel.metrics import Totals
 from umbel.sdk.pooled import Pooled
+from umbel.sdk.reported_metrics import Remark
 
 
 class _RecordingLog:
@@ -44,3 +46,22 @@ def capture_pooled_metrics(*owners: Any) -> Iterator[dict[str, list[float]]]:
                 restore.callback(delattr, owner, "log")
             owner.log = _RecordingLog(owner.log, captured)
         yield captured
+
+
+def add_up_pooled(parts: Mapping[str, list[float]]) -> tuple[dict[str, float], list[Remark]]:
+    """Adds up the results of `umbel.metrics` for the batches or ranks of one validation.
+
+    Returns:
+        The sums by name, and a remark for each metric whose results cannot be added.
+    """
+    sums = {name: values[0] for name, values in parts.items() if len(values) == 1}
+    remarks = []
+    for name in sorted(parts.keys() - sums.keys()):
+        totals = Totals()
+        try:
+            for value in parts[name]:
+                totals.add({name: value})
+            sums |= totals.result()
+        except ValueError as error:
+            remarks.append(Remark(f"{name} not pooled", f"{name} counts as a plain number: {error}"))
+    return sums, remarks

@@ -21,13 +21,12 @@ from umbel.frameworks.flower.message_style import (
     MessageStyle,
     name_by_index,
 )
-from umbel.frameworks.flower.own_aggregation import MetricCaveat, find_metric_caveats
 from umbel.frameworks.flower.plan import RoundConfigs, ServerAppPlan, extract_plan
 from umbel.manifest.strategies import DEFAULT_STRATEGY
 from umbel.sdk.api import Client, Evaluation, ReturnError, Unsupported, Update, buffer
 from umbel.sdk.arrays import as_array
 from umbel.sdk.context import Context, call_of
-from umbel.sdk.reported_metrics import Remark
+from umbel.sdk.reported_metrics import Remark, WithRemarks
 from umbel.sdk.seeding import seed_globals
 from umbel.tensors.layout import Array, is_float
 
@@ -56,8 +55,7 @@ def federate(
             ``get_parameters``.
         examples: ``examples(ctx)`` returns a silo's weight. A Flower app reports its weight only after training, so
             without this argument each silo trains one more time when it starts.
-        means: The names of the metrics that may be shown as weighted means, besides the loss. No others are sent.
-            Declare them if the app aggregates metrics with a function of its own.
+        means: The names of the metrics that are means over examples, like ``mean: true`` in ``spec.metrics``.
 
     Raises:
         FlowerError: The app cannot run on Umbel.
@@ -100,7 +98,7 @@ def federate(
     if means is not None and (isinstance(means, str) or not isinstance(means, Collection)):
         raise FlowerError(f"umbel.flower.federate: means is {means!r}; pass a list of names, such as ['accuracy']")
     support.check_mods(_as_client_app(app))
-    return FlowerClient(app, _Shared(server, defaults, initial, examples, means))
+    return FlowerClient(app, _Shared(server, defaults, initial, examples, tuple(means or ())))
 
 
 def _as_client_app(app: Any) -> Any:
@@ -123,13 +121,11 @@ class _Shared:
     defaults: dict[str, Any] | None
     initial: Initial | None
     examples: Examples | None
-    means: Collection[str] | None
+    means: Collection[str]
     plans: dict[str, tuple[ServerAppPlan, RoundConfigs]] = field(default_factory=dict)
     weights: dict[str, int] = field(default_factory=dict)  # each silo's weight in the average
     array_order: list[str] = field(default_factory=list)
     dropped_state: bool = False  # an evaluation has changed `context.state`
-    # By the kind of message and the names of its metrics.
-    caveats: dict[tuple[str, ...], dict[str, MetricCaveat]] = field(default_factory=dict)
 
     def __deepcopy__(self, memo: object) -> _Shared:
         return self
@@ -167,11 +163,7 @@ class FlowerClient(Client):
         node.save_state(ctx, context)
         if self._shared.dropped_state:  # only a training can give a notice
             call_of(ctx).report.add(Remark("context.state", STATE_DROPPED))
-        metrics = self._select_metrics(TRAIN, reply, ctx)
-        for (kind, *_), caveats in self._shared.caveats.items():
-            for name, caveat in caveats.items():
-                call_of(ctx).report.add(Remark(f"{kind} {name}", caveat.message))
-        return Update(reply.arrays, metrics)
+        return Update(reply.arrays, self._declare_means(reply))
 
     def evaluate(self, parameters: Arrays, ctx: Context) -> Evaluation:
         context = self._create_context(ctx)
@@ -179,20 +171,12 @@ class FlowerClient(Client):
         before = node.serialize_state(context)
         reply = self._send(self._app, EVALUATE, self._restore_order(parameters, ctx), ctx, context)
         self._shared.dropped_state |= node.serialize_state(context) != before
-        return Evaluation(reply.weight, self._select_metrics(EVALUATE, reply, ctx))
+        return Evaluation(reply.weight, self._declare_means(reply))
 
-    def _select_metrics(self, kind: str, reply: FlowerReply, ctx: Context) -> dict[str, float]:
-        """Returns the reply's metrics without those that the app would aggregate by a maximum, minimum or sum."""
-        means = self._shared.means
-        if means is not None:
-            return {name: value for name, value in reply.metrics.items() if name == "loss" or name in means}
-        plan, _ = self._get_plan(ctx)
-        caveats = self._shared.caveats
-        key = (kind, *reply.metrics)
-        if key not in caveats:
-            caveats[key] = {} if plan is None else find_metric_caveats(plan, kind, reply.metrics)
-        left_out = {name for name, caveat in caveats[key].items() if caveat.left_out}
-        return {name: value for name, value in reply.metrics.items() if name not in left_out}
+    def _declare_means(self, reply: FlowerReply) -> WithRemarks:
+        metrics = WithRemarks(reply.metrics)
+        metrics.means = self._shared.means
+        return metrics
 
     def run_trial(self, ctx: Context) -> Iterator[FlowerReply]:
         """Yields the reply to a training of the initial model, then to an evaluation. Nothing of them is kept."""

@@ -13,10 +13,10 @@ from umbel.frameworks.flower import project, support
 from umbel.frameworks.flower.client import federate, is_buffer
 from umbel.frameworks.flower.library import FlowerError
 from umbel.frameworks.flower.message_style import EVALUATE, TRAIN, FlowerReply
-from umbel.frameworks.flower.own_aggregation import FUNCTIONS, find_metric_caveats
+from umbel.frameworks.flower.own_aggregation import FUNCTIONS, is_averaged
 from umbel.frameworks.flower.plan import ServerAppPlan, extract_plan
 from umbel.manifest import strategies
-from umbel.manifest.fields.rounds import MAX_METRICS, Privacy
+from umbel.manifest.fields.rounds import MAX_METRICS, MEANS, Privacy
 from umbel.manifest.fields.scalars import METRIC
 from umbel.manifest.traits import Trait
 from umbel.sdk.context import Context, Dataset
@@ -104,29 +104,30 @@ def _add_metrics(job: Conversion, folder: Path, plan: ServerAppPlan) -> None:
         job.spec["evaluation"] = {"everyRounds": 0}
 
 
-def _choose_metrics(replies: list[FlowerReply], plan: ServerAppPlan, differences: list[str]) -> list[str]:
-    """Returns the names for ``spec.metrics``, and adds to ``differences`` why others are left out."""
+def _choose_metrics(replies: list[FlowerReply], plan: ServerAppPlan, differences: list[str]) -> list[Any]:
+    """Returns the entries of ``spec.metrics``, and adds to ``differences`` why other metrics are left out."""
     names = sorted({name for reply in replies for name in reply.metrics} - {"loss"})
-    integers = {name for reply in replies for name, value in reply.metrics.items() if type(value) is int}
-    # An app that aggregates metrics itself probably sums its integers, such as the number of right answers.
-    if _find_custom_aggregators(plan):
-        counts = [name for name in names if name in integers]
-        if counts:
-            names = [name for name in names if name not in counts]
-            differences.append(
-                f"spec.metrics leaves out what seem to be counts, which are not summed: {', '.join(counts)}."
-            )
-    averaged = set()
-    for kind, reply in zip((TRAIN, EVALUATE), replies, strict=False):
-        caveats = find_metric_caveats(plan, kind, reply.metrics)
-        differences.extend(f"The metric {caveat.message}." for name, caveat in caveats.items() if name in names)
-        averaged |= reply.metrics.keys() - {name for name, caveat in caveats.items() if caveat.left_out}
-    names = [name for name in names if name in averaged]
-    accepted = [name for name in names if re.fullmatch(METRIC, name)][:MAX_METRICS]
-    rejected = [name for name in names if name not in accepted]
-    if rejected:
+    means = [name for name in names if name in MEANS or _is_always_averaged(name, replies, plan)]
+    if others := [name for name in names if name not in means]:
+        differences.append(f"spec.metrics leaves out what the app does not average: {', '.join(others)}.")
+    accepted = [name for name in means if re.fullmatch(METRIC, name)][:MAX_METRICS]
+    if rejected := [name for name in means if name not in accepted]:
         differences.append(f"spec.metrics cannot take these names, or so many: {', '.join(rejected)}.")
-    return accepted
+    if declared := [name for name in accepted if name not in MEANS]:
+        differences.append(
+            f"spec.metrics has mean: true for what the app averages: {', '.join(declared)}. Remove any that is no mean "
+            "over examples, such as an AUC or a recall."
+        )
+    return [name if name in MEANS else {"name": name, "mean": True} for name in accepted]
+
+
+def _is_always_averaged(name: str, replies: list[FlowerReply], plan: ServerAppPlan) -> bool:
+    """Whether the app aggregates the metric, and only by the weighted mean."""
+    if support.find_overrides(plan.strategy) & support.EVALUATION_METHODS:
+        return False
+    by_kind = zip((TRAIN, EVALUATE), replies, strict=False)
+    results = {is_averaged(plan, kind, reply.metrics, name) for kind, reply in by_kind if name in reply.metrics}
+    return results - {None} == {True}
 
 
 def _find_custom_aggregators(plan: ServerAppPlan) -> list[str]:

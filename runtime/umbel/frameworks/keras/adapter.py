@@ -22,7 +22,6 @@ from umbel.frameworks.inferred.keras.kept_callbacks import KeptCallbacks
 from umbel.frameworks.inferred.keras.other_optimizers import inner, value_of
 from umbel.frameworks.inferred.keras.pooled_normalization import IN_EVALUATE, normalizations
 from umbel.frameworks.inferred.keras.process_model import ProcessModel
-from umbel.frameworks.keras.counts import without_counts
 from umbel.frameworks.keras.frozen import find_frozen_ids
 from umbel.frameworks.keras.names import weights_by_name
 from umbel.sdk.adapter_state import adapter_state
@@ -270,8 +269,6 @@ class KerasAdapter(Adapter, ModelBuilder):
                     solver.observe(settings, keras_steps.first_weight(other))
             named = _name_keras_metrics(returned, model)
             trained, metrics = split_model_and_metrics(named, lambda value: _is_model(value, model))
-            metrics, remarks = without_counts(metrics, model)
-            call_of(ctx).report.add(*remarks)
             if isinstance(trained, list):
                 model.set_weights(trained)
             elif trained not in (None, model) and _shapes(trained) == _shapes(model):  # others are parts or wrappers
@@ -297,11 +294,9 @@ class KerasAdapter(Adapter, ModelBuilder):
             adapted = {layer.unpooled for layer in before if not np.array_equal(layer.values(), before[layer])}
             self._holder.unpooled |= adapted
         named = metrics_by_name(measured)
-        if isinstance(named, Mapping):
-            means, remarks = without_counts(named, model)
-            if adapted or remarks:
-                measured = WithRemarks(means)
-                measured.remarks = ((IN_EVALUATE,) if adapted else ()) + remarks
+        if adapted and isinstance(named, Mapping):
+            measured = WithRemarks(named)
+            measured.remarks = (IN_EVALUATE,)
         return measured
 
     def _get_model(self, ctx: Context) -> Any:

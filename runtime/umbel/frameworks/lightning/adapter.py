@@ -12,7 +12,7 @@ import torch
 
 from umbel.frameworks.common.arguments import build
 from umbel.frameworks.common.examples import Count, Examples, Loader
-from umbel.frameworks.common.pooled_logs import capture_pooled_metrics
+from umbel.frameworks.common.pooled_logs import add_up_pooled, capture_pooled_metrics
 from umbel.frameworks.common.splits import is_data_module
 from umbel.frameworks.inferred.lightning.hook_changes import numbers_put_back
 from umbel.frameworks.inferred.lightning.stale_reads import noticing_counters
@@ -214,9 +214,9 @@ class LightningAdapter(TrainerAdapter):
             run_evaluation(module, _with_loader(data, batches) if is_data_module(data) else batches, verbose=False)
         logged = _read_logged_metrics(trainer)
         logged = _average_over_loaders(logged, [self._examples.count(loader) for loader in loaders])
-        # A pooled metric covers all examples only if it was logged once, and not for each batch.
-        metrics = WithRemarks(logged | {name: values[0] for name, values in pooled.items() if len(values) == 1})
-        metrics.remarks = tuple(sorted(notices))
+        sums, remarks = add_up_pooled(pooled)
+        metrics = WithRemarks(logged | sums)
+        metrics.remarks = (*sorted(notices), *remarks)
         return metrics
 
     def _held_out_count(self, batches: Loader) -> int:

@@ -189,6 +189,19 @@ def _metrics(spec: Spec) -> Iterator[Fault]:
             yield Fault(f"spec.metrics[{number}].min", fault, "use a min below the max")
 
 
+def _noisy_means(spec: Spec) -> Iterator[Fault]:
+    """Differential privacy averages a metric over examples or members, even if it comes from `umbel.metrics`."""
+    noise = spec.privacy.differential_privacy
+    if noise is None:
+        return
+    counted, units = ((), "members") if noise.unit == "Member" else (privacy_conflicts.COUNTED, "single examples")
+    for number, metric in enumerate(spec.metrics):
+        is_released = metric.min is not None and metric.max is not None
+        if is_released and not metric.is_mean and metric.name not in counted:
+            fault = f"differential privacy releases {metric.name} as a mean over {units}"
+            yield Fault(f"spec.metrics[{number}]", fault, "set mean: true if that is right, or remove the metric")
+
+
 def _undeclared(path: str, name: str) -> Fault:
     """The remedy does not list the declared metrics, because the API server estimates that as too costly."""
     return Fault(path, f"{name!r} is not in spec.metrics", f"declare it in spec.metrics, or use {LOSS}")
@@ -322,4 +335,4 @@ CHECKS = (
     baselines.refusals,
 )
 # These refuse what the previous release accepted. A job that began earlier is exempt, so the CRD does not have them.
-CHECKS_OF_NEW_JOBS: tuple[Callable[[Spec], Iterable[Fault]], ...] = ()
+CHECKS_OF_NEW_JOBS: tuple[Callable[[Spec], Iterable[Fault]], ...] = (_noisy_means,)

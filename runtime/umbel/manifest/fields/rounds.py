@@ -15,6 +15,7 @@ MAX_SILOS = 1000
 MAX_UPDATES = 10_000  # in one round; only a pool has that many members
 MAX_METRICS = 16
 LOSS = "loss"  # a metric of every job, also when it is not listed
+MEANS = (LOSS, "accuracy", "mae", "mse")  # these metrics are means over examples without a declaration
 DAY = 86_400
 
 Range = tuple[float, float]
@@ -168,6 +169,11 @@ class Metric(PartWithUnset):
         description="Declares that the metric is a mean over examples, so that a client may report it as a plain "
         "number. `loss`, `accuracy`, `mae` and `mse` need no declaration. Default: false.",
     )
+
+    @property
+    def is_mean(self) -> bool:
+        """Whether a client may report it as a plain number."""
+        return self.mean or self.name in MEANS
 
     @property
     def direction(self) -> int:

@@ -19,7 +19,6 @@ import keras
 import numpy as np
 
 from umbel.frameworks.keras.compute_metrics import ComputeMetrics
-from umbel.frameworks.keras.counts import without_counts
 from umbel.frameworks.keras.frozen import find_frozen_ids
 from umbel.frameworks.keras.names import weights_by_name
 from umbel.script.errors import ScriptError
@@ -36,10 +35,6 @@ MONITORING_CALLBACKS = (
 CLOSING_SETTINGS = ("use_ema", "restore_best_weights")  # with these, `fit` replaces the weights at its end
 CALLBACK_STATE = ("best", "best_epoch", "best_weights", "wait", "cooldown_counter")
 RUNNING_STATISTICS = ("moving_mean", "moving_variance")
-NOT_POOLED = (
-    "a callback has set {} after the metrics were pooled, so that value is this silo's own, and is not sent; compute "
-    "it with umbel.keras.ComputeMetrics"
-)
 
 
 def run_training(run: TrainerRun, model: Any, package: str, fit: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
@@ -193,9 +188,7 @@ class KerasMetrics:
 
     def collect(self, model: Any, values: dict[str, Any]) -> dict[str, Any]:
         """Returns the silo's metrics by keys such as ``val_loss``, given the ``values`` of Keras' own."""
-        metrics, remarks = without_counts(values, model)
-        for remark in remarks:
-            self._run.remark(remark.about, remark.text)
+        metrics = dict(values)
         for callback in self._callbacks:
             metrics.update(callback.function(model))
         return {f"val_{name}": value for name, value in metrics.items()}
@@ -203,14 +196,13 @@ class KerasMetrics:
     def pool(self, model: Any, values: dict[str, Any]) -> dict[str, Any]:
         """Reports a validation, and returns its logs, in which the job's metrics have their pooled values."""
         own = self.collect(model, values)
-        self._logged = {f"val_{name}": value for name, value in values.items()} | own
-        self._logged |= self._run.pool_metrics(self.held_out, own)
+        self._logged = own | self._run.pool_metrics(self.held_out, own)
         return self._logged
 
     def check_pooled(self, epoch: int, logs: dict[str, Any]) -> None:
-        """Gives a notice for each of the job's metrics that a later callback has added to the logs."""
+        """Fails the job if one of its metrics is among those that a later callback has added to the logs."""
         for key in self._run.metrics.find_names(logs).keys() - self._logged.keys():
-            self._run.remark(f"{key} not pooled", NOT_POOLED.format(key))
+            self._run.metrics.refuse_late(key)
 
 
 class KerasWeights(Weights):

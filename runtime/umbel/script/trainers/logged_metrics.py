@@ -6,12 +6,13 @@ import pickle
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from umbel.metrics import Totals
+from umbel.common.contracts.failure_codes import METRIC_LOGGED_TOO_LATE, METRIC_NOT_A_NUMBER
+from umbel.frameworks.common.pooled_logs import add_up_pooled
 from umbel.script.client_link import ClientLink
 from umbel.script.errors import ScriptError
 from umbel.sdk.metric_kinds.registry import get_kind
 from umbel.sdk.pooled import Pooled
-from umbel.sdk.reported_metrics import NotANumber, as_float
+from umbel.sdk.reported_metrics import NotANumber, Remark, as_float
 
 PREFIXES = ("val_", "val/", "eval_")
 NO_METRICS = "the validation has none of the job's metrics; log val_loss, or val_NAME for a NAME in spec.metrics"
@@ -45,16 +46,20 @@ class LoggedMetrics:
         return names
 
     def find_numbers(self, logged: Mapping[str, Any]) -> dict[str, str]:
-        """Returns `find_names` of the keys whose value is one number, and gives a notice for the others."""
+        """Returns `find_names` of the keys whose value is one number, and reports the others."""
         names = {}
         for key, name in self.find_names(logged).items():
             try:
                 as_float(logged[key])
                 names[key] = name
             except NotANumber as error:
-                remedy = "log one number, as with F1Score(average='macro'), or use umbel.metrics"
-                self._client.remark(f"{key} dropped", f"{key} {error}, so it is not sent; {remedy}")
+                code = None if logged[key] is None else METRIC_NOT_A_NUMBER
+                self._client.send(Remark(f"{key} dropped", f"{key} {error}, so it is not sent", code, of_data=True))
         return names
+
+    def refuse_late(self, key: str) -> None:
+        """Fails the job for one of its metrics that was logged after the validation was sent."""
+        self._client.send(Remark(f"{key} not pooled", key, METRIC_LOGGED_TOO_LATE))
 
     def check_monitored(self, keys: Iterable[str]) -> None:
         """Checks that the job pools every metric on which the trainer bases a decision.
@@ -99,13 +104,7 @@ class LoggedMetrics:
 
     def merge_pooled(self, parts: Mapping[str, list[float]]) -> dict[str, float]:
         """Adds up the results of `umbel.metrics` for the batches or ranks of one validation."""
-        merged = {key: values[0] for key, values in parts.items() if len(values) == 1}
-        for key in parts.keys() - merged.keys():
-            totals = Totals()
-            try:
-                for value in parts[key]:
-                    totals.add({key: value})
-                merged |= totals.result()
-            except ValueError as error:
-                self._client.remark(f"{key} not pooled", f"{key} is sent as a plain mean: {error}")
+        merged, remarks = add_up_pooled(parts)
+        for remark in remarks:
+            self._client.send(remark)
         return merged

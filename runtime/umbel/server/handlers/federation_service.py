@@ -11,15 +11,20 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from concurrent.futures import Executor
 from functools import partial
 
+from umbel.common.contracts.failure_codes import METRIC_NOT_POOLED
+from umbel.common.contracts.failure_report import CODE, Failure
 from umbel.job import FederatedJob
 from umbel.manifest.fields.config import Settings
 from umbel.rounds import events as ev
+from umbel.sdk.plain_numbers import find_plain, list_pooled_only
+from umbel.server import messages
 from umbel.server.engine_driver import EngineDriver
 from umbel.server.handlers.member_check import MemberCheck
 from umbel.server.handlers.training_session import TrainingSession
 from umbel.server.handlers.update_receiver import UpdateReceiver
 from umbel.server.members.join_limit import JoinLimit
 from umbel.server.members.sessions import Sessions
+from umbel.server.telemetry.silo_table import EVALUATION
 from umbel.server.telemetry.traffic import Traffic
 from umbel.server.uploads.incoming import Uploads
 from umbel.tensors import codecs
@@ -53,13 +58,22 @@ class FederationService:
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._metrics = [metric.name for metric in job.spec.metrics]
+        pooled_only = list_pooled_only(job)
+        # With differential privacy, only declared means are averaged, and the content of a report must not fail a job.
+        self._pooled_only = [] if job.spec.privacy.differential_privacy else pooled_only
         self._driver = driver
         self._sessions = sessions
         self._traffic = traffic
         self._members = MemberCheck(driver.engine, uid, traffic)
         codec = codecs.named(job.spec.compression.updates)
         self._updates = UpdateReceiver(
-            codec=codec, driver=driver, uploads=uploads, traffic=traffic, executor=executor, clock=clock
+            codec=codec,
+            driver=driver,
+            uploads=uploads,
+            traffic=traffic,
+            executor=executor,
+            clock=clock,
+            pooled_only=set(pooled_only) - driver.strategy.scalars,
         )
         self._new_session = partial(
             TrainingSession,
@@ -113,6 +127,8 @@ class FederationService:
         self._members.check(silo, report.job_uid, "PutEvaluation")
         self._traffic.requests["PutEvaluation", "OK"] += 1
         metrics = metrics_of(report, self._metrics)
+        if not report.means_checked and find_plain(metrics, self._pooled_only):
+            return self._refuse_plain_metric(silo, report)
         event = ev.EvaluationArrived(
             silo,
             epoch=report.epoch,
@@ -124,3 +140,11 @@ class FederationService:
             baselines=tuple(report.baselines.items()),
         )
         return self._driver.take_evaluation(event)
+
+    def _refuse_plain_metric(self, silo: str, report: pb.Evaluation) -> pb.Ack:
+        """Fails the job for a client that does not check its plain numbers itself, as one in another language."""
+        failure = Failure(CODE, code=METRIC_NOT_POOLED.name)
+        self._sessions.silos.failed(silo, EVALUATION, failure)
+        self._driver.feed(ev.CodeFailed(silo, failure.code, "evaluation"))
+        self._driver.feed(ev.Declined(silo, report.round, report.attempt, evaluation=True, reason="DECLINE_ERROR"))
+        return messages.ack("REJECTED", "MALFORMED")

@@ -7,7 +7,7 @@ Only then does the round engine get it. If the engine counts it, it is added to 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Collection
 from concurrent.futures import Executor
 
 from umbel.aggregation.spooled_sum import SpoolError
@@ -37,6 +37,7 @@ class UpdateReceiver:
 
     Args:
         codec: The job's update codec for that transport. `Auto` selects different codecs for HTTP and gRPC.
+        pooled_only: The metrics that do not count in training, unless the client has checked that they are means.
     """
 
     def __init__(
@@ -47,7 +48,9 @@ class UpdateReceiver:
         traffic: Traffic,
         executor: Executor,
         clock: Callable[[], float],
+        pooled_only: Collection[str] = (),
     ) -> None:
+        self._pooled_only = pooled_only
         self._accepted_codecs = codecs.accepted(codec)
         self._driver = driver
         self._uploads = uploads
@@ -166,7 +169,7 @@ class UpdateReceiver:
             self._traffic.compressed += plain - header.length
             self._traffic.residences.append(self._clock() - update.since)
 
-        event = _arrived(upload.silo, header, examined.norm)
+        event = _arrived(upload.silo, header, examined.norm, self._pooled_only)
         arrival = Arrival(event, update.buffer, header.buffer_values, errors, spooled=spooled)
         await self._driver.ready_for(arrival.event)
         upload.decided = True
@@ -217,7 +220,8 @@ class UpdateReceiver:
         return TRY_AGAIN if fault == "TRUNCATED" else messages.ack("REJECTED", fault)
 
 
-def _arrived(silo: str, header: pb.UpdateHeader, norm: float) -> ev.UpdateArrived:
+def _arrived(silo: str, header: pb.UpdateHeader, norm: float, pooled_only: Collection[str]) -> ev.UpdateArrived:
+    ignored = () if header.means_checked else pooled_only
     return ev.UpdateArrived(
         silo=silo,
         epoch=header.epoch,
@@ -235,5 +239,5 @@ def _arrived(silo: str, header: pb.UpdateHeader, norm: float) -> ev.UpdateArrive
         columns=tuple(header.columns),
         gradients=header.gradients,
         norm=norm,
-        scalars=dict(header.scalars),
+        scalars={name: value for name, value in header.scalars.items() if name not in ignored},
     )

@@ -9,6 +9,7 @@ the recall, a false negative (0, 1), and a negative nothing. A person's three ro
 
 from __future__ import annotations
 
+import contextlib
 import math
 import sys
 from collections.abc import Callable, Iterator, Mapping
@@ -17,6 +18,7 @@ from typing import Any
 
 import numpy as np
 
+from umbel.common.contracts.failure_codes import METRIC_NOT_COUNTED
 from umbel.frameworks.common import dp_sgd_refusals as refusals
 from umbel.frameworks.common.by_example import copies
 from umbel.frameworks.common.by_example.copies import Example
@@ -133,10 +135,21 @@ def evaluate_per_example(
     metrics = CountedMetrics({**returned, **bounded} if isinstance(returned, Mapping) else bounded, units)
     # The rest makes only notices. A plain evaluation weights rows and not persons, so it is compared with `by_row`.
     values = {name: counts.value_of(name, np.atleast_1d(by_row[name]) / rows) for name in wanted if name in by_row}
-    messages = {name: NOT_COUNTED if name in counts.SIZES else NO_MEAN for name in totals if name not in by_row}
-    uncounted = (Remark(f"{name} not counted", message.format(name=name)) for name, message in messages.items())
+    uncounted = (_explain_uncounted(name, returned) for name in totals if name not in by_row)
     metrics.remarks = (*skipped, *uncounted, *_compare_with_plain_evaluation(evaluate, held_out, values, wanted))
     return metrics
+
+
+def _explain_uncounted(name: str, returned: Any) -> Remark:
+    """Returns the remark about a metric to which no example has added, given the last example's metrics."""
+    about = f"{name} not counted"
+    if name not in counts.SIZES:
+        return Remark(about, NO_MEAN.format(name=name))
+    value = returned.get(name) if isinstance(returned, Mapping) else None
+    with contextlib.suppress(NotANumber):
+        if not (isinstance(value, Pooled) or math.isnan(as_float(value))):
+            return Remark(about, f"{name} is a plain number", METRIC_NOT_COUNTED, of_data=True)
+    return Remark(about, NOT_COUNTED.format(name=name))
 
 
 def _compare_with_plain_evaluation(

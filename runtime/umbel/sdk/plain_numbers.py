@@ -1,0 +1,30 @@
+"""Decides which metrics may be plain numbers.
+
+The server averages a plain number over the silos. That gives the value on the pooled data only for a mean over
+examples, and a number does not show whether it is one. So its name or the job has to say so.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Mapping
+from typing import TYPE_CHECKING
+
+from umbel.sdk.pooled import Pooled
+
+if TYPE_CHECKING:  # a client starts without pydantic
+    from umbel.job import FederatedJob
+
+
+def list_pooled_only(job: FederatedJob) -> list[str]:
+    """Returns the job's metrics that have to come from `umbel.metrics`."""
+    return [metric.name for metric in job.spec.metrics if not metric.is_mean]
+
+
+def find_plain(metrics: Mapping[str, float], pooled_only: Collection[str]) -> list[str]:
+    """Returns the names in ``pooled_only`` whose value is a plain number. A NaN stands for no value, and is allowed."""
+    return [
+        name
+        for name in pooled_only
+        if name in metrics and not (isinstance(metrics[name], Pooled) or math.isnan(metrics[name]))
+    ]

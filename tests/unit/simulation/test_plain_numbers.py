@@ -1,0 +1,110 @@
+"""A plain number is published only if it is a mean over examples."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import umbel
+from umbel.common.contracts.failure_codes import METRIC_NOT_POOLED
+from umbel.errors import UmbelError
+from umbel.runner.directory import RunDirectory
+
+from .histories import history
+
+# Each silo has 40 patients. Two silos find their one ill patient, and the third finds 2 of its 37.
+MEAN_RECALL = (1 + 1 + 2 / 37) / 3
+POOLED_RECALL = (1 + 1 + 2) / (1 + 1 + 37)
+CLIENTS = """
+import numpy as np
+import umbel
+
+def measure(silo, ctx):
+    ill, found = (37, 2) if silo == "silo-3" else (1, 1)
+    recall = umbel.metrics.recall(np.arange(40) < ill, np.arange(40) < found)
+    return recall if ctx.config["pooled"] else float(recall)
+
+class OneByOne(umbel.Client):
+    def initial(self, ctx):
+        return {"w": np.zeros(1)}
+
+    def num_examples(self, ctx):
+        return 40
+
+    def fit(self, parameters, ctx):
+        return umbel.Update({"w": parameters["w"] + 1}, {"loss": 1.0, "recall": measure(ctx.silo, ctx), "norm": 2.0})
+
+    def evaluate(self, parameters, ctx):
+        return umbel.Evaluation(40, {"recall": measure(ctx.silo, ctx), "norm": 2.0})
+
+class Batched(OneByOne):
+    def num_examples_many(self, ctx):
+        return np.full(len(ctx.silos), 40)
+
+    def fit_many(self, parameters, ctx):
+        recalls = [measure(silo, ctx) for silo in ctx.silos]
+        return umbel.Updates({"w": parameters["w"] + 1}, {"loss": 1.0, "recall": recalls, "norm": 2.0})
+
+    def evaluate_many(self, parameters, ctx):
+        return umbel.Evaluations(40, {"recall": [measure(silo, ctx) for silo in ctx.silos], "norm": 2.0})
+
+one_by_one, batched = OneByOne(), Batched()
+"""
+KINDS = [("one_by_one", {}), ("batched", {}), ("one_by_one", {"secureAggregation": "Everyone"})]
+
+
+@pytest.fixture(autouse=True)
+def clients(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "screening_clients.py").write_text(CLIENTS)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delitem(sys.modules, "screening_clients", raising=False)
+
+
+def simulate(app: str, privacy: dict[str, Any], *, pooled: bool, mean: bool) -> umbel.Run:
+    metrics = [{"name": "recall", "mean": mean}]
+    job = umbel.Job(f"screening_clients:{app}", rounds=1, metrics=metrics, config={"pooled": pooled}, privacy=privacy)
+    return umbel.simulate(job, quiet=True)
+
+
+@pytest.mark.parametrize(("app", "privacy"), KINDS)
+def test_a_plain_recall_fails_the_job(app: str, privacy: dict[str, Any]) -> None:
+    run = simulate(app, privacy, pooled=False, mean=False)
+    assert (run.outcome, run.code) == ("Failed", METRIC_NOT_POOLED.name)
+
+
+@pytest.mark.parametrize(("app", "privacy"), KINDS)
+def test_a_pooled_recall_is_published_only_for_the_evaluation(app: str, privacy: dict[str, Any]) -> None:
+    (record,) = history(RunDirectory.open(simulate(app, privacy, pooled=True, mean=False).path))
+    assert record["evaluate"] == pytest.approx({"recall": POOLED_RECALL})
+    assert record["train"] == {"loss": 1}
+    assert not record.get("withheld")  # the server would count an undeclared metric that it has received
+
+
+@pytest.mark.parametrize(("app", "privacy"), KINDS)
+def test_a_declared_mean_is_published(app: str, privacy: dict[str, Any]) -> None:
+    (record,) = history(RunDirectory.open(simulate(app, privacy, pooled=False, mean=True).path))
+    assert record["evaluate"] == pytest.approx({"recall": MEAN_RECALL})
+    assert record["train"] == pytest.approx({"loss": 1, "recall": MEAN_RECALL})
+
+
+@pytest.mark.parametrize(
+    ("unit", "metric", "is_refused"),
+    [
+        ("Example", {"name": "dice", "min": 0, "max": 1}, True),
+        ("Example", {"name": "dice", "min": 0, "max": 1, "mean": True}, False),
+        ("Example", {"name": "recall", "min": 0, "max": 1}, False),  # it is computed from noisy counts
+        ("Member", {"name": "recall", "min": 0, "max": 1}, True),
+        ("Member", {"name": "mae", "min": 0, "max": 1}, False),
+        ("Member", {"name": "recall"}, False),  # it is never released
+    ],
+)
+def test_differential_privacy_averages_only_declared_means(unit: str, metric: dict[str, Any], is_refused: bool) -> None:
+    privacy = {"differentialPrivacy": {"unit": unit, "epsilon": 1, "delta": 1e-6, "clip": 1}}
+    if is_refused:
+        with pytest.raises(UmbelError, match=r"spec.metrics\[0\].*mean: true"):
+            umbel.Job("client:app", rounds=1, metrics=[metric], privacy=privacy)
+    else:
+        umbel.Job("client:app", rounds=1, metrics=[metric], privacy=privacy)
