@@ -82,6 +82,19 @@ METRIC_LOGGED_TOO_LATE: Final = _define(
     "compute it with umbel.keras.ComputeMetrics",
 )
 
+# ---- tables
+
+TIME_ZONE_MISSING: Final = _define(
+    "TimeZoneMissing",
+    "a date column has timestamps with a zone, whose days depend on the site's clock",
+    "ask the silo's administrator to set table.timeZone for the dataset",
+)
+LOCAL_VALUES_BYPASSED: Final = _define(
+    "LocalValuesBypassed",
+    "spec.prepare has scaled a feature after the site's localValues converted it, but the code reads the raw file",
+    "read it with umbel.read_table; for a script, ask the silo's administrator to convert the file instead",
+)
+
 # ---- scripts
 
 BEST_WEIGHTS_DROPPED: Final = _define(
