@@ -109,11 +109,12 @@ class Admin:
         with contextlib.suppress(Unknown):  # an earlier version, whose rounds do not wait for queued silos
             requeuing = sorted(instructions.requeuing)
             await self._call("PUT", address, "/requeuing", job=job, namespace=namespace, body=requeuing)
+        with contextlib.suppress(Unknown):  # an earlier version, which does not know of queues
+            await self._call("PUT", address, "/queued", job=job, namespace=namespace, body=sorted(instructions.queued))
+            # This comes last, or a silo that moves between the other two lists would seem to have crashed again.
             if instructions.crashed:
                 crashed = sorted(instructions.crashed)
                 await self._call("PUT", address, "/crashed", job=job, namespace=namespace, body=crashed)
-        with contextlib.suppress(Unknown):  # an earlier version, which does not know of queues
-            await self._call("PUT", address, "/queued", job=job, namespace=namespace, body=sorted(instructions.queued))
 
     async def _call(self, method: str, address: str, path: str, job: str, namespace: str, body: Any = None) -> Any:
         if self._session is None:

@@ -306,6 +306,7 @@ def _make_member(
         weight=options.weight,
         code_check=CodeCheck.if_asked(setup.client, setup.paths),
         pause_after=options.pause_after,
+        in_batch_job="SLURM_JOB_ID" in os.environ,
     )
 
 

@@ -215,6 +215,9 @@ class Recorder:
         record.external = self._evaluation.external()
         record.omitted = self._evaluation.count_omitted_training_silos(released)
         record.subgroups = self._evaluation.subgroups()
+        if action.only_tests:
+            self._published.complete_late_test(record)
+            return released
         record.set_metrics("evaluate", released)
         record.evaluation = {"silos": action.silos, "missing": action.missing}
         if released.examples is not None:

@@ -57,6 +57,20 @@ class PublishedMetrics:
         self.values = {name: value for name, value in released.values.items() if name not in kept}
         return replace(released, values=dict(self.values))
 
+    def complete_late_test(self, record: RoundRecord) -> None:
+        """Adds the released results of the same model to the record of an evaluation that only test silos have done."""
+        previous = self._previous
+        if previous.get("round") != record.round:
+            return
+        record.evaluate = dict(previous["evaluate"])
+        record.evaluation = dict(previous["evaluation"])
+        record.pooled = dict(previous.get("pooled", {}))
+        record.omitted = dict(previous.get("omitted", {}))
+        record.noise = dict(previous.get("noise", {}))
+        record.by_silo = dict(sorted({**previous.get("bySilo", {}), **record.by_silo}.items()))
+        if previous.get("external", {}).get("silos", 0) > record.external["silos"]:
+            record.external = dict(previous["external"])
+
 
 def _carry_over(previous: Mapping[str, Any], record: RoundRecord, names: list[str]) -> None:
     """Copies all that the ``previous`` record has about these metrics: pooled, by silo, and of the test silos."""

@@ -10,7 +10,7 @@ from umbel.manifest.checks.consistency import check, released
 from umbel.manifest.checks.privacy_conflicts import MEMBER
 from umbel.manifest.errors import JobError
 from umbel.manifest.fields.job import FederatedJob, Spec, Strategy
-from umbel.manifest.fields.rounds import EVALUATION_SECONDS, GATHER_SECONDS, Evaluation, Rounds
+from umbel.manifest.fields.rounds import DAY, EVALUATION_SECONDS, GATHER_SECONDS, Evaluation, Rounds
 from umbel.manifest.migration import record_partial_default
 from umbel.manifest.strategies import LEAST_THRESHOLD
 from umbel.manifest.traits import Trait
@@ -83,7 +83,25 @@ def gather_seconds(spec: Spec) -> float:
     return max(GATHER_SECONDS, patience) if given is None else given
 
 
+def may_extend(spec: Spec) -> bool:
+    """Whether the job's rounds are extended up to a day, provided that ``rounds.timeoutSeconds`` is unset."""
+    return spec.pool is None and bool(spec.silos)
+
+
+def longest_round_seconds(spec: Spec) -> int:
+    """Returns for how long a connected silo may work in a round."""
+    return DAY if may_extend(spec) and not spec.rounds.has_timeout else spec.rounds.timeout_seconds
+
+
+def longest_evaluation_seconds(spec: Spec) -> int:
+    """Returns for how long a connected silo may work in an evaluation of a resolved job."""
+    return spec.evaluation.timeout_seconds or max(EVALUATION_SECONDS, longest_round_seconds(spec))
+
+
 def _evaluation(spec: Spec) -> Evaluation:
+    """The timeout stays unset if evaluations are extended like the rounds."""
+    if longest_round_seconds(spec) > spec.rounds.timeout_seconds and not spec.app.program:
+        return spec.evaluation
     follows_rounds = spec.pool is None and not spec.app.program
     usual = max(EVALUATION_SECONDS, spec.rounds.timeout_seconds) if follows_rounds else EVALUATION_SECONDS
     return spec.evaluation.model_copy(update={"timeout_seconds": spec.evaluation.timeout_seconds or usual})

@@ -108,8 +108,10 @@ class AnsweringMember(Member):
     async def _declare(self, link: Link, welcome: pb.Welcome) -> None:
         if not self.job_uid:
             self._protection.join(welcome.job_uid)
+        message = declare(0)
+        message.declare.reconnected = bool(self.job_uid)
         self.job_uid = welcome.job_uid
-        await link.send(declare(0))
+        await link.send(message)
         log.info("%s: connected", welcome.job)
 
     async def _handle(self, link: Link, message: pb.ServerMessage) -> None:

@@ -222,6 +222,7 @@ class CloseEvaluation:
     missing: int = 0
     comparison: Comparison = "Same"
     is_initial: bool = False  # the evaluation of spec.evaluation.initial
+    only_tests: bool = False  # the training silos' results of this model are released already
 
 
 @value

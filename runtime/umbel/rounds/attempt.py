@@ -79,7 +79,8 @@ class TrainingTask:
     Attributes:
         paused: The seconds since the task was given in which no round was open. An update that arrives during such a
             pause has to wait, so these seconds do not count against the update.
-        timeout: The timeout from which the deadline was computed.
+        timeout: The seconds from which the deadline was computed.
+        extension: How many of these are beyond the job's timeout; see `umbel.rounds.extension`.
     """
 
     round: int
@@ -89,6 +90,11 @@ class TrainingTask:
     wrapped_up: bool = field(default=False, kw_only=True)
     paused: float = field(default=0.0, kw_only=True)
     timeout: float = field(default=math.inf, kw_only=True)
+    extension: float = field(default=0.0, kw_only=True)
+
+    @property
+    def timeout_at(self) -> float:
+        return self.deadline - self.extension
 
     @property
     def overdue_at(self) -> float:
@@ -96,6 +102,7 @@ class TrainingTask:
 
     def extend(self, timeout: float, grace: float) -> bool:
         """Moves the deadline if ``timeout`` is longer than the task's. Returns whether it has moved."""
+        self.extension = min(self.extension, max(0.0, self.timeout - timeout))
         if timeout <= self.timeout:
             return False
         self.deadline += timeout - self.timeout
@@ -119,6 +126,7 @@ class Attempt(TrainingTask):
         continues: Whether the members that are still training continue although the attempt has ended.
         is_held: Whether the quorum needs a queued silo now; see `umbel.rounds.queued_silos`.
         was_held: Whether it has at any time.
+        crashing: The members that have lost their extension because their clients keep restarting.
         requeued: The members that have come back from a queue during the attempt.
         away_seconds: For how much of the attempt each member that has come back was queued or paused.
     """
@@ -147,6 +155,7 @@ class Attempt(TrainingTask):
     opened_at: float = 0.0
     is_held: bool = False
     was_held: bool = False
+    crashing: set[str] = field(default_factory=set)
     requeued: set[str] = field(default_factory=set)
     away_seconds: dict[str, float] = field(default_factory=dict)
 
@@ -166,8 +175,9 @@ class Attempt(TrainingTask):
 
     def restart_timeout(self, silo: str, settings: RoundSettings, now: float) -> None:
         """Gives a member a task of its own, with a full timeout from now."""
-        deadline = now + settings.timeout
-        task = TrainingTask(self.round, self.number, deadline, deadline - settings.grace, timeout=settings.timeout)
+        deadline = now + settings.longest
+        task = TrainingTask(self.round, self.number, deadline, deadline - settings.grace, timeout=settings.longest)
+        task.extension = settings.extension
         self.own_tasks[silo] = task
         # Its deadline is the latest one, unless the timeout was lowered.
         bisect.insort(self.other_tasks, task, key=attrgetter("deadline"))
@@ -182,12 +192,14 @@ class Attempt(TrainingTask):
     def invited(self) -> int:
         return len(self.cohort)
 
-    @property
-    def last_deadline(self) -> float:
-        """The deadline of the attempt, or that of an awaited member which has come back from a queue after it."""
-        if not self.was_held:
-            return self.deadline
-        return max([self.deadline, *(self.get_task(silo).deadline for silo in self.training)])
+    def list_awaited(self) -> Collection[str]:
+        return self.training
+
+    def deadline_of(self, silo: str) -> float:
+        return self.get_task(silo).deadline
+
+    def timeout_at_of(self, silo: str) -> float:
+        return self.get_task(silo).timeout_at
 
     def get_task(self, silo: str) -> TrainingTask:
         """Returns a member's task: that of this attempt, or its own."""
@@ -238,7 +250,7 @@ class Attempt(TrainingTask):
     # ---- how the attempt ends
 
     def verdict(
-        self, settings: RoundSettings, now: float, all_gone_at: float | None, membership: Membership
+        self, settings: RoundSettings, now: float, all_gone_at: float | None, membership: Membership, ends_at: float
     ) -> Verdict | None:
         """Decides how the attempt ends, or returns None if it continues.
 
@@ -247,13 +259,14 @@ class Attempt(TrainingTask):
 
         Args:
             all_gone_at: When the last awaited member counts as gone. None while an awaited member is connected.
+            ends_at: When the last awaited member is too late.
         """
         enough = self.accepted >= self.quorum and self.accepted_examples >= settings.min_examples
         if enough and self.accepted >= self.goal:
             return Verdict(commit=True, reason="", deadline=False)
         if self.is_held:
             return None
-        if now >= self.last_deadline:
+        if now >= ends_at:
             reason = "" if enough else self._name_shortage(self.accepted, reasons.QUORUM_NOT_REACHED)
             return Verdict(commit=enough, reason=reason, deadline=True)
         if all_gone_at is not None and all_gone_at <= now:
@@ -318,6 +331,7 @@ class Attempt(TrainingTask):
         """Returns the times at which the verdict may change, or the wrap-up is due, without an event."""
         moments = [task.overdue_at for task in (self, *self.other_tasks[: None if self.was_held else 1])]
         moments += [task.wrap_up_at for task in self.next_to_wrap_up()]
+        moments.append(self.timeout_at)
         return moments if all_gone_at is None else [*moments, all_gone_at]
 
     def next_to_wrap_up(self) -> list[TrainingTask]:
@@ -359,7 +373,7 @@ def new_attempt(
         cohort: The number of examples of each invited member.
         previous: The last attempt, if it has left stragglers.
     """
-    deadline = now + settings.timeout
+    deadline = now + settings.longest
     participants = {silo: CohortMember(examples) for silo, examples in cohort.items()}
     if previous is not None:
         participants |= {silo: CohortMember(member.examples) for silo, member in previous.training.items()}
@@ -373,7 +387,8 @@ def new_attempt(
         cohort=participants,
         opened_at=now,
     )
-    attempt.timeout = settings.timeout
+    attempt.timeout = settings.longest
+    attempt.extension = settings.extension
     if previous is not None:
         attempt.own_tasks = {silo: previous.get_task(silo) for silo in previous.training}
         # Members that were invited together share one task, which is listed once.

@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 import random
 
+from umbel.rounds import extension
 from umbel.rounds.attempt import Attempt
 from umbel.rounds.members.selection import invitations
 from umbel.rounds.state import State
@@ -49,11 +50,12 @@ def select_cohort(state: State, goal: int, round: int, attempt: int) -> tuple[di
 
 def replace_finished(state: State, attempt: Attempt) -> None:
     """Give one standby a task for each member that is done, unless the round is about to close."""
-    if attempt.accepted >= attempt.goal or state.now >= attempt.deadline:
+    if attempt.accepted >= attempt.goal or state.now >= extension.round_ends_at(state, attempt):
         return
     while attempt.standby and attempt.replaced < len(attempt.cohort) - len(attempt.training):
         silo, examples = attempt.standby.popitem()
         if state.membership.is_available(silo):
             attempt.start_standby(silo, examples, state.settings, state.now)
+            extension.withhold(state, attempt, [silo])
             state.membership.note_invited([silo], training=True)
             state.send_training(silo, attempt)

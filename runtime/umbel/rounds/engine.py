@@ -22,9 +22,10 @@ from typing import Any
 from umbel.job import FederatedJob
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
-from umbel.rounds import handlers, preflight, queued_silos, transitions
+from umbel.rounds import extension, handlers, preflight, queued_silos, transitions
 from umbel.rounds.attempt import Attempt, CohortMember, TrainingTask, scale_of_update
 from umbel.rounds.members.membership import Membership
+from umbel.rounds.members.overruns import Overruns
 from umbel.rounds.state import Phase, State
 from umbel.rounds.view import View, view_of
 
@@ -153,6 +154,12 @@ class Engine:
         return self._state.settings.timeout
 
     @property
+    def loading_seconds(self) -> float:
+        """How long a connected silo may take to load its data."""
+        membership = self._state.membership
+        return membership.timeout + membership.loading_extension
+
+    @property
     def patience(self) -> float:
         """See `umbel.common.contracts.absence_timeout.patience_seconds`."""
         return self._state.settings.patience
@@ -178,6 +185,16 @@ class Engine:
     def list_paused_without_work(self) -> frozenset[str]:
         """Returns the paused silos for which the job has no work."""
         return self.paused.difference(queued_silos.list_awaited(self._state))
+
+    def list_crash_loops(self) -> set[str]:
+        """Returns the absent silos whose clients keep crashing."""
+        return self._state.membership.queues.list_crash_loops()
+
+    def seconds_to_upload(self, now: float) -> float:
+        """Returns how long the open round still takes the update of a connected silo."""
+        state = self._state
+        attempt = state.attempt if state.phase is Phase.TRAINING else None
+        return max(0.0, extension.round_ends_at(state, attempt) - now) if attempt else 0.0
 
     def preflight_is_due(self) -> bool:
         return preflight.is_due(self._state)
@@ -255,13 +272,17 @@ def _export_transient_state(state: State) -> dict[str, Any]:
     for silo, member in state.get_stragglers().items():
         task = attempt.get_task(silo)
         task_fields = [task.round, task.number, task.deadline, task.wrap_up_at, task.wrapped_up, task.paused]
+        if task.extension:
+            task_fields += [task.timeout, task.extension]
         training.append([silo, member.examples, task_fields])
-    return {"atTarget": sorted(state.at_target), "training": training}
+    overruns = {"overruns": state.membership.overruns.to_json()} if state.membership.overruns != Overruns() else {}
+    return {"atTarget": sorted(state.at_target), "training": training, **overruns}
 
 
 def _restore_transient_state(state: State, data: Mapping[str, Any]) -> None:
     """Restores the result of `_export_transient_state` in a new engine that has the snapshot of the same commit."""
     state.at_target = set(data["atTarget"])
+    state.membership.overruns = Overruns.from_json(data.get("overruns", {}))
     state.evaluate_at_once = True
     # This stands in for the committed attempt. It only hands its stragglers to the next one, so it needs no quorum.
     cohort = {silo: CohortMember(examples) for silo, examples, _ in data["training"]}
@@ -278,7 +299,8 @@ def _restore_transient_state(state: State, data: Mapping[str, Any]) -> None:
     attempt.continues = bool(cohort)
     tasks: dict[tuple[Any, ...], TrainingTask] = {}  # members that were invited together share one
     for silo, _, task_fields in data["training"]:
-        *timing, wrapped_up, paused = task_fields
+        *timing, wrapped_up, paused = task_fields[:6]
         task = TrainingTask(*timing, wrapped_up=wrapped_up, paused=paused)
+        task.timeout, task.extension = task_fields[6:] or (task.timeout, 0.0)
         attempt.own_tasks[silo] = tasks.setdefault(tuple(task_fields), task)
     state.attempt = attempt

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 
-from umbel.rounds.attempt import NOT_ELIGIBLE
+from umbel.rounds.attempt import DONE, NOT_ELIGIBLE
 from umbel.sdk.pooled import Pooled
 
 # The protocol's reasons for declining that a further attempt would meet again.
@@ -23,10 +23,16 @@ class EvaluationAttempt:
         anonymous_counts: Under secure aggregation, the number of silos that report each metric that only some silos
             have. Which silos they are stays unknown.
         tested: The ``test_silos`` that have answered. Their results affect no decision.
-        is_held: Whether the evaluation needs a queued silo now; see `umbel.rounds.queued_silos`.
+        is_held: Whether the evaluation needs an absent silo now; see `umbel.rounds.held_evaluations`.
         was_held: Whether it has at any time.
         awaits_test_silos: Whether it is also held for queued test silos.
+        is_final: Whether it is held for all queued silos.
+        only_tests: Whether only the test silos are asked, since the others have evaluated this model.
+        lacks_silos_since: Since when it is held for the privacy thresholds; None if it is not.
         extra_seconds: By how much the deadline is later for each silo that got its task late.
+        extension: How much of ``timeout`` is beyond the job's; see `umbel.rounds.extension`.
+        unextended: The silos whose tasks have no extension.
+        crashing: As in `Attempt`.
     """
 
     round: int
@@ -42,12 +48,19 @@ class EvaluationAttempt:
     is_initial: bool = False  # it is that of spec.evaluation.initial
     unable: set[str] = field(default_factory=set)  # those in ``declined`` whose code cannot evaluate the model
     ineligible: set[str] = field(default_factory=set)  # those in ``declined`` that could do it at another time
+    skipped: set[str] = field(default_factory=set)  # those in ``declined`` whose scripts do not validate this model
     masked: frozenset[str] = frozenset()  # those that have answered, and are asked for the secure sum
     examples: int = 0  # behind the answers of the silos that count toward the quorum
     is_held: bool = False
     was_held: bool = False
     awaits_test_silos: bool = False
+    is_final: bool = False
+    only_tests: bool = False
+    lacks_silos_since: float | None = None
     extra_seconds: dict[str, float] = field(default_factory=dict)
+    extension: float = 0.0
+    unextended: set[str] = field(default_factory=set)
+    crashing: set[str] = field(default_factory=set)
     _reporters: dict[str, set[str]] = field(default_factory=dict)
 
     @property
@@ -57,17 +70,22 @@ class EvaluationAttempt:
     def has_invited(self, silo: str) -> bool:
         return any(silo in silos for silos in (self.awaited, self.counted, self.tested, self.declined))
 
+    def list_awaited(self) -> Collection[str]:
+        return self.awaited
+
+    @property
+    def timeout_at(self) -> float:
+        return self.deadline - self.extension
+
+    def timeout_at_of(self, silo: str) -> float:
+        return self.timeout_at + self.extra_seconds.get(silo, 0.0)
+
     def deadline_of(self, silo: str) -> float:
-        return self.deadline + self.extra_seconds.get(silo, 0.0)
+        return (self.timeout_at if silo in self.unextended else self.deadline) + self.extra_seconds.get(silo, 0.0)
 
     def restart_timeout(self, silo: str, now: float) -> None:
         """Gives a silo a full timeout from now."""
         self.extra_seconds[silo] = now + self.timeout - self.deadline
-
-    @property
-    def last_deadline(self) -> float:
-        """The latest deadline of an awaited silo."""
-        return max(map(self.deadline_of, self.awaited), default=self.deadline) if self.extra_seconds else self.deadline
 
     def check_upload(self, silo: str) -> tuple[str, str] | None:
         """Returns (code, reason) to answer metrics of ``silo`` with, or None if they are still awaited."""
@@ -104,6 +122,8 @@ class EvaluationAttempt:
         if silo in self.awaited:
             self.awaited.remove(silo)
             self.declined.add(silo)
+            if reason == DONE:
+                self.skipped.add(silo)
             if reason in CODE_FAULTS:
                 self.unable.add(silo)
             elif reason == NOT_ELIGIBLE:
@@ -115,18 +135,9 @@ class EvaluationAttempt:
 
     def extend(self, timeout: float) -> bool:
         """Moves the deadline if ``timeout`` is longer than the evaluation's. Returns whether it has moved."""
+        self.extension = min(self.extension, max(0.0, self.timeout - timeout))
         if timeout <= self.timeout:
             return False
         self.deadline += timeout - self.timeout
         self.timeout = timeout
         return True
-
-    def ends_at(self, all_gone_at: float | None) -> float:
-        """Returns when the evaluation ends if no more metrics arrive.
-
-        Args:
-            all_gone_at: When the last awaited member counts as gone. None while an awaited member is connected.
-        """
-        if self.is_held:
-            return math.inf
-        return self.last_deadline if all_gone_at is None else min(self.last_deadline, all_gone_at)

@@ -94,10 +94,15 @@ class Leaving:
 
 @value
 class PauseAsked:
-    """An idle client asks whether it may exit until there is work. The engine agrees with `EndSession`."""
+    """An idle client asks whether it may exit until there is work. The engine agrees with `EndSession`.
+
+    Attributes:
+        if_stalled: Whether the client would rather stay, unless the job has long been without its quorum.
+    """
 
     silo: str
     session: int
+    if_stalled: bool = False
 
 
 @value
@@ -295,7 +300,7 @@ class RequeuingChanged:
 
 @value
 class ClientsCrashed:
-    """The operator reports members whose clients have crashed. No round is held for their way through the queue."""
+    """The operator reports members whose clients have crashed. No round is held for one that keeps crashing."""
 
     silos: frozenset[str]
 

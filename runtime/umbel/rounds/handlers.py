@@ -9,8 +9,9 @@ from __future__ import annotations
 from dataclasses import replace
 
 from umbel.common.contracts import job_states
+from umbel.common.contracts.failure_report import MEMORY
 from umbel.rounds import actions as do
-from umbel.rounds import budget, judging, queued_silos, reasons, scripts, transitions
+from umbel.rounds import budget, held_evaluations, judging, killed_clients, queued_silos, reasons, scripts, transitions
 from umbel.rounds import events as ev
 from umbel.rounds.attempt import (
     BUDGET_SPENT,
@@ -18,9 +19,11 @@ from umbel.rounds.attempt import (
     LATE_REPORT,
     NO_MASKS,
     NOT_ELIGIBLE,
+    Attempt,
     MemberProgress,
     scale_of_update,
 )
+from umbel.rounds.evaluation_attempt import EvaluationAttempt
 from umbel.rounds.members.queues import QueueReport
 from umbel.rounds.state import STARTING_SECONDS, Phase, State
 
@@ -118,6 +121,8 @@ def _on_joined(state: State, event: ev.Joined) -> None:
         return
     participations_left = event.participations_left if state.settings.max_participations else None
     was_expected = bool(membership.queues) and queued_silos.welcome_back(state, event.silo)
+    if state.phase is Phase.EVALUATING and state.evaluation is not None and event.silo in state.evaluation.awaited:
+        held_evaluations.welcome_back(state, state.evaluation, event.silo)
     replaced = membership.join(event.silo, event.session, event.examples, participations_left)
     if replaced is not None:
         state.actions.append(do.EndSession(event.silo, replaced, "REPLACED"))
@@ -127,17 +132,30 @@ def _on_joined(state: State, event: ev.Joined) -> None:
     budget.note_client(state, event.silo, repeats_for_free=event.repeats_for_free)
     if membership.end_outage(state.now) and not state.settings.gather_is_set:
         state.gathering_since = state.now  # or a round would open with the first quorum that is back
-    # A member that still owes a result gets its task again, since it may have lost it with its session.
+    _send_open_task(state, event, was_expected=was_expected)
+
+
+def _send_open_task(state: State, event: ev.Joined, *, was_expected: bool) -> None:
+    """A member that still owes a result gets its task again, since it may have lost it with its session."""
+    silo = event.silo
+    has_restarted = not event.reconnected and not was_expected
     attempt = state.attempt_in_training()
-    if attempt is not None and event.silo in attempt.training:
-        if not attempt.was_held or state.now < attempt.get_task(event.silo).deadline:
-            state.send_training(event.silo, attempt)
-    elif state.phase is Phase.EVALUATING and state.evaluation is not None and event.silo in state.evaluation.awaited:
-        state.send_evaluation(event.silo, state.evaluation)
+    step: Attempt | EvaluationAttempt
+    if attempt is not None and silo in attempt.training:
+        step = attempt
+        if has_restarted:
+            killed_clients.restart_training(state, attempt, silo)
+        if not attempt.was_held or state.now < attempt.get_task(silo).deadline:
+            state.send_training(silo, attempt)
+    elif state.phase is Phase.EVALUATING and state.evaluation is not None and silo in state.evaluation.awaited:
+        step = state.evaluation
+        state.send_evaluation(silo, step)
     else:
         return
-    if not event.reconnected and not was_expected:
-        membership.note_restart(event.silo)
+    if not event.reconnected and state.membership.is_failing(silo):
+        step.crashing.add(silo)
+    if has_restarted:
+        state.membership.note_restart(silo)
 
 
 def _on_code_failed(state: State, event: ev.CodeFailed) -> None:
@@ -147,6 +165,8 @@ def _on_code_failed(state: State, event: ev.CodeFailed) -> None:
 
 def _on_pause_asked(state: State, event: ev.PauseAsked) -> None:
     """A client that gets no answer stays. Its task may be on its way."""
+    if event.if_stalled and not queued_silos.is_stalled(state):
+        return
     if state.membership.session_number(event.silo) == event.session and queued_silos.may_pause(state, event.silo):
         state.end_session(event.silo, event.session)
         state.membership.queues.note_pause(event.silo)
@@ -215,6 +235,8 @@ def _on_update_arrived(state: State, event: ev.UpdateArrived) -> None:
         state.actions.append(do.Reject(event.silo, "REJECTED", "PARTIAL_REFUSED"))
         return
     state.attempt.accept(event)
+    if state.settings.extension:
+        state.membership.overruns.note_result(event.silo, evaluation=False)
     state.failing_code.note_update(event.silo)
     state.membership.note_result(event.silo)
     state.saved.resumed |= event.resumed and state.settings.has_script
@@ -253,6 +275,8 @@ def _close_declined_task(state: State, event: ev.Declined) -> bool:
             evaluation.decline(event.silo, event.reason)
         return evaluation is not None
     attempt = state.attempt_for(event.silo, event.round, event.attempt)
+    if attempt is not None and event.reason == MEMORY and killed_clients.repeat_task(state, attempt, event.silo):
+        return True
     if attempt is not None:
         is_late_report = event.reason == LATE_REPORT
         state.saved.late_report |= is_late_report
@@ -275,6 +299,7 @@ def _on_evaluation_arrived(state: State, event: ev.EvaluationArrived) -> None:
         return
     state.membership.confirm_task(event.silo)
     state.failing_code.note_evaluation()
+    state.membership.overruns.note_result(event.silo, evaluation=True)
     # Which members have a metric has no noise, so it must not decide on the best model or on an early stop.
     protects_members = state.settings.noise is not None and not state.settings.noise.in_silos
     evaluation.count(event.silo, {} if protects_members else event.metrics)

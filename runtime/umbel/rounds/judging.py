@@ -34,12 +34,16 @@ def close_evaluation(state: State, evaluation: EvaluationAttempt) -> do.CloseEva
     counted = len(evaluation.counted)
     missing = max(0, state.membership.expected_evaluators() - counted)
     comparison = _compare_reporters(state, evaluation, keep.metric).comparison if keep else "Same"
-    return do.CloseEvaluation(evaluation.round, counted, missing, comparison, evaluation.is_initial)
+    return do.CloseEvaluation(
+        evaluation.round, counted, missing, comparison, evaluation.is_initial, evaluation.only_tests
+    )
 
 
 def conclude(state: State, evaluation: EvaluationAttempt, event: ev.Evaluated) -> do.Finish | None:
     """Take in the released metrics. Returns how the job ends because of them; None if it goes on."""
     state.saved.withheld |= event.withheld
+    if evaluation.only_tests:
+        return None
     if evaluation.is_initial:
         return _conclude_initial(state, evaluation, event)
     initial = state.saved.initial

@@ -9,16 +9,18 @@ This applies to synchronous jobs in which every round asks every silo, without s
 - A paused silo is invited like a connected one. It is waited for until its task's deadline, and after that only if it
   is queued and the round is held.
 
-Evaluations follow the same rules. The initial one, and any that may be the last, are also held for queued test silos.
+`umbel.rounds.held_evaluations` has the rules for evaluations.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
+from umbel.rounds import extension
 from umbel.rounds.attempt import DONE, NO_MASKS, Attempt, MemberProgress
-from umbel.rounds.evaluation_attempt import EvaluationAttempt
 from umbel.rounds.state import Phase, State
+
+STALLED_SECONDS = 3600.0  # without a quorum, after which clients give up their allocations
 
 
 def applies(state: State) -> bool:
@@ -64,14 +66,19 @@ def is_everybody_queued(state: State, *, ignoring: Collection[str] = ()) -> bool
 
 
 def list_failed(state: State, attempt: Attempt) -> frozenset[str]:
-    """Returns the silos whose code has failed in an attempt, or that are connected and too late.
+    """Returns the silos whose code has failed in an attempt, or that are too late and not queued.
 
     The quorum cannot rely on them, so it may need a queued silo although enough silos are connected.
     """
     refused = (MemberProgress.DECLINED, MemberProgress.REJECTED)
     failed = {silo for silo, member in attempt.cohort.items() if member.progress in refused and member.reason != DONE}
-    late = (silo for silo in attempt.training if state.now >= attempt.get_task(silo).deadline)
-    return frozenset(failed.union(filter(state.membership.is_connected, late)))
+    late = {silo for silo in attempt.training if state.now >= extension.due_at(state, attempt, silo)}
+    return frozenset(failed | late - list_queued(state))
+
+
+def list_unreliable(state: State, attempt: Attempt) -> frozenset[str]:
+    """Returns the silos that a closed attempt lacks through their own fault, which includes a lost connection."""
+    return list_failed(state, attempt) | attempt.training.keys() - state.membership.sessions.keys() - list_queued(state)
 
 
 def _are_present_silos_enough(state: State, *, without: Collection[str]) -> bool:
@@ -87,7 +94,7 @@ def _are_present_silos_enough(state: State, *, without: Collection[str]) -> bool
 
 def update_round(state: State, attempt: Attempt) -> None:
     """Ends the pauses that have missed the deadline, and decides whether the round is held."""
-    if state.now >= attempt.deadline:
+    if state.now >= attempt.timeout_at:
         state.membership.queues.paused.difference_update(attempt.training)
     attempt.is_held = _round_needs(state, attempt, list_queued(state))
     attempt.was_held |= attempt.is_held
@@ -102,19 +109,21 @@ def _round_needs(state: State, attempt: Attempt, queued: set[str]) -> bool:
     # A silo that has connected since the round opened cannot enter its sum, but can be in the next attempt.
     if _are_present_silos_enough(state, without=queued | list_failed(state, attempt)):
         return False
-    in_time = (silo for silo in attempt.training if state.now < attempt.get_task(silo).deadline)
-    present, returning = _split_by_presence(state, set(in_time) - queued)
-    return not _completes(state, attempt, present) and _completes(state, attempt, present | returning | queued)
+    in_time = (silo for silo in attempt.training if state.now < extension.due_at(state, attempt, silo))
+    present, returning = split_by_presence(state, set(in_time) - queued)
+    return not completes_quorum(state, attempt, present) and completes_quorum(
+        state, attempt, present | returning | queued
+    )
 
 
-def _split_by_presence(state: State, silos: set[str]) -> tuple[set[str], set[str]]:
+def split_by_presence(state: State, silos: set[str]) -> tuple[set[str], set[str]]:
     """Returns the silos that are connected or can be woken, and those that may only have lost their connection."""
     membership = state.membership
     present = {silo for silo in silos if membership.is_connected(silo) or silo in membership.queues.paused}
     return present, set(filter(membership.may_return, silos - present))
 
 
-def _completes(state: State, attempt: Attempt, silos: Iterable[str]) -> bool:
+def completes_quorum(state: State, attempt: Attempt, silos: Iterable[str]) -> bool:
     """Whether answers of these silos would complete the quorum. A script that has ended has answered too."""
     ended = {silo for silo, member in attempt.cohort.items() if member.reason == DONE} if attempt.ended else set()
     answering = ended.union(silos) - state.membership.outside_quorum
@@ -122,47 +131,10 @@ def _completes(state: State, attempt: Attempt, silos: Iterable[str]) -> bool:
     return attempt.accepted + len(answering) >= attempt.quorum and examples >= state.settings.min_examples
 
 
-def update_evaluation(state: State, evaluation: EvaluationAttempt) -> None:
-    """Does for an evaluation what `update_round` does. It needs no weights, so it can still invite more silos."""
-    membership = state.membership
-    if state.now >= evaluation.deadline:
-        membership.queues.paused -= evaluation.awaited
-    queued = list_queued(state)
-    if _find_needed_evaluators(state, evaluation, queued) - membership.outside_quorum:
-        for silo in sorted(membership.available()):
-            if not evaluation.has_invited(silo):
-                evaluation.awaited.add(silo)
-                evaluation.restart_timeout(silo, state.now)
-                state.send_evaluation(silo, evaluation)
-    needed = _find_needed_evaluators(state, evaluation, queued)
-    evaluation.awaited |= needed
-    evaluation.is_held = bool(needed)
-    evaluation.was_held |= evaluation.is_held
-
-
-def _find_needed_evaluators(state: State, evaluation: EvaluationAttempt, queued: set[str]) -> set[str]:
-    """Returns those of the ``queued`` silos for which the evaluation is held."""
-    membership = state.membership
-    queued = {silo for silo in queued if silo in evaluation.awaited or not evaluation.has_invited(silo)}
-    if not queued or not applies(state):
-        return set()
-    needed = queued & membership.test_silos if evaluation.awaits_test_silos else set()
-    outside = membership.outside_quorum
-    in_time = {silo for silo in evaluation.awaited if state.now < evaluation.deadline_of(silo)}
-    present, returning = _split_by_presence(state, in_time - queued - outside)
-    certain = len((evaluation.counted | evaluation.tested) - outside) + len(present)
-    # Below the quorum there may still be metrics, so a silo that has declined does not end the wait by itself.
-    possible = certain + len(returning) + len(queued - outside)
-    lacks_examples = not present and evaluation.examples < state.settings.min_examples
-    if (certain < state.settings.quorum or lacks_examples) and possible >= state.settings.least_quorum:
-        needed |= queued - outside
-    return needed
-
-
 def welcome_back(state: State, silo: str) -> bool:
     """Gives a silo that is about to join the time for its open task. Returns whether it comes from a queue or a pause.
 
-    It gets a full timeout if the round or the evaluation has been held, since the deadline may be long past.
+    It gets a full timeout if the round has been held, since the deadline may be long past.
     """
     membership = state.membership
     was_queued = membership.queues.is_queued(silo, state.now)
@@ -170,16 +142,11 @@ def welcome_back(state: State, silo: str) -> bool:
         return False
     queued = list_queued(state) | {silo} if was_queued else set()
     attempt = state.attempt
-    evaluation = state.evaluation
     if state.phase is Phase.TRAINING and attempt is not None and silo in attempt.training:
         attempt.note_return(silo, membership.left_at.get(silo, state.now), state.now, from_queue=was_queued)
         attempt.was_held |= _round_needs(state, attempt, queued)
         if was_queued and attempt.was_held:
-            attempt.restart_timeout(silo, state.settings, state.now)
-    elif state.phase is Phase.EVALUATING and evaluation is not None and silo in evaluation.awaited:
-        evaluation.was_held |= bool(_find_needed_evaluators(state, evaluation, queued))
-        if was_queued and evaluation.was_held:
-            evaluation.restart_timeout(silo, state.now)
+            extension.restart_timeout(state, attempt, silo)
     return True
 
 
@@ -194,8 +161,9 @@ def failed_by_queues(state: State, attempt: Attempt, *, deadline: bool) -> bool:
     unanswered = attempt.training.keys() | unmasked
     late = {silo for silo in attempt.requeued if attempt.cohort[silo].progress is MemberProgress.LATE}
     requeued = unanswered & (list_queued(state) | attempt.requeued) | late
+    requeued -= state.membership.queues.list_crash_loops()
     coming = set() if deadline else set(filter(state.membership.is_connected, attempt.training))
-    return bool(requeued) and _completes(state, attempt, requeued | unmasked | coming)
+    return bool(requeued) and completes_quorum(state, attempt, requeued | unmasked | coming)
 
 
 # ---- pausing
@@ -210,9 +178,17 @@ def may_pause(state: State, silo: str) -> bool:
 def list_awaited(state: State) -> Collection[str]:
     """Returns the silos whose results the open round or evaluation waits for."""
     step = state.open_step
-    if step is None:
-        return ()
-    return step.training if isinstance(step, Attempt) else step.awaited
+    return () if step is None else step.list_awaited()
+
+
+def is_stalled(state: State) -> bool:
+    """Whether the job has waited long for silos that are neither queued nor paused, and may never come."""
+    since = state.evaluation.lacks_silos_since if state.phase is Phase.EVALUATING and state.evaluation else None
+    if state.phase is Phase.GATHERING:
+        membership = state.membership
+        expected = membership.connected().keys() | membership.queues.paused | list_queued(state)
+        since = state.gathering_since if len(expected - membership.outside_quorum) < state.settings.quorum else None
+    return since is not None and state.now - since >= STALLED_SECONDS
 
 
 # ---- how long the job waits
@@ -223,7 +199,7 @@ def is_waiting(state: State) -> bool:
     if state.saved.outcome or state.settings.suspended:
         return False
     if state.open_step is not None:
-        return state.open_step.is_held
+        return state.open_step.is_held and not list_queued(state).isdisjoint(list_awaited(state))
     membership = state.membership
     queued = list_queued(state) if state.phase is Phase.GATHERING else set()
     if not queued:

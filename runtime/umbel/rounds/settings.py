@@ -5,8 +5,8 @@ from __future__ import annotations
 from umbel.common.contracts.absence_timeout import patience_seconds
 from umbel.job import FederatedJob
 from umbel.manifest.changes import presence
-from umbel.manifest.fields.rounds import GATHER_SECONDS
-from umbel.manifest.resolve import least_quorum, usual_updates
+from umbel.manifest.fields.rounds import DAY, EVALUATION_SECONDS, GATHER_SECONDS
+from umbel.manifest.resolve import least_quorum, may_extend, usual_updates
 from umbel.privacy.terms import noise_of
 from umbel.rounds import events as ev
 from umbel.rounds.saved_state import SavedState
@@ -19,9 +19,10 @@ class RoundSettings:
         rounds = job.spec.rounds
         spec = job.spec
         evaluation_timeout = spec.evaluation.timeout_seconds
-        if not (rounds.quorum and evaluation_timeout) or rounds.grace_seconds is None:
+        if not rounds.quorum or rounds.grace_seconds is None:
             raise ValueError("the job is not resolved")
         self.min_examples = spec.privacy.min_examples
+        self.least_cohort = spec.least_cohort
         self.buffered = rounds.mode == "Buffered"
         self.partial_updates = rounds.partial_updates
         self.rescale_cap = float(rounds.rescale_cap)
@@ -31,7 +32,7 @@ class RoundSettings:
         self.seed = spec.seed
         self.evaluate_every = spec.evaluation.every_rounds
         self.least_quorum = min(rounds.quorum, least_quorum(spec))  # a simulation of FedAsync goes below minCohort
-        self._selects_by_metric = self.evaluate_every > 0 and (spec.model.keep or rounds.stop_when.metric) is not None
+        self.selects_by_metric = self.evaluate_every > 0 and (spec.model.keep or rounds.stop_when.metric) is not None
         self.noise = noise_of(job)
         self.max_participations = self.noise.bound if self.noise else None
         self.training_is_spent = False  # the privacy budget ends the job with the current model
@@ -46,7 +47,7 @@ class RoundSettings:
             "timeoutSeconds": float(rounds.timeout_seconds),
             "graceSeconds": float(rounds.grace_seconds),
             "gatherSeconds": ev.UNSET if rounds.gather_seconds is None else float(rounds.gather_seconds),
-            "evaluationTimeoutSeconds": float(evaluation_timeout),
+            "evaluationTimeoutSeconds": float(evaluation_timeout or ev.UNSET),
             "suspend": float(spec.suspend),
             **presence(rounds),
         }
@@ -77,7 +78,7 @@ class RoundSettings:
         ``evaluation.initial`` compares the results with it."""
         if version == 0:
             return bool(self._spec.evaluation.initial)
-        return self._selects_by_metric and version % self.evaluate_every == 0
+        return self.selects_by_metric and version % self.evaluate_every == 0
 
     def is_result(self, version: int) -> bool:
         """Whether this version is the last one, or a candidate."""
@@ -94,7 +95,14 @@ class RoundSettings:
         self.timeout = self._value("timeoutSeconds")
         self.has_timeout = bool(self._value("hasTimeout"))
         self.grace = min(self._value("graceSeconds"), self.timeout)
-        self.evaluation_timeout = self._value("evaluationTimeoutSeconds")
+        # With the next: how long a connected silo may work; see `umbel.rounds.extension`.
+        self.longest = float(DAY) if may_extend(self._spec) and not self.has_timeout else self.timeout
+        self.longest_evaluation = self.evaluation_timeout = self._value("evaluationTimeoutSeconds")
+        if self.evaluation_timeout == ev.UNSET:
+            self.evaluation_timeout = max(EVALUATION_SECONDS, self.timeout)
+            self.longest_evaluation = max(EVALUATION_SECONDS, self.longest)
+        self.extension = self.longest - self.timeout
+        self.evaluation_extension = self.longest_evaluation - self.evaluation_timeout
         self.patience = patience_seconds(self.timeout, is_pool=self._spec.pool is not None)
         self.gather_is_set = self._value("gatherSeconds") != ev.UNSET
         self.gather = self._value("gatherSeconds") if self.gather_is_set else max(GATHER_SECONDS, self.patience)

@@ -18,7 +18,7 @@ from umbel.common.contracts.failure_report import DATA, MEMORY
 from umbel.job import FederatedJob
 from umbel.manifest.fields.rounds import GATHER_SECONDS
 from umbel.rounds import actions as do
-from umbel.rounds import budget, judging, preflight, queued_silos, reasons, scripts
+from umbel.rounds import budget, extension, held_evaluations, judging, preflight, queued_silos, reasons, scripts
 from umbel.rounds.actions import RoundOutcomes
 from umbel.rounds.attempt import Attempt, MemberProgress, Verdict, new_attempt
 from umbel.rounds.cohort import CONCURRENCY_FACTOR, replace_finished, select_cohort
@@ -123,6 +123,8 @@ def _step_gathering(state: State) -> bool:
         return False
     if settings.suspended:
         return False
+    if scripts.ends_test_silos(state) and held_evaluations.is_test_due(state):
+        return _open_evaluation(state, only_tests=True)
     if state.saved.ending:  # one more attempt lets the scripts run to their ends
         return _open_round(state)
     committed = state.saved.committed
@@ -266,7 +268,7 @@ def _open_round(state: State) -> bool:
     unsummed = test_silos.keys() - invited.keys()
     cohort = {silo: member.examples for silo, member in state.attempt.cohort.items() if silo not in unsummed} | standby
     state.actions.append(do.OpenRound(round, number, cohort, state.saved.mean_planned_steps))
-    state.send_first_tasks(invited | test_silos, state.attempt)
+    extension.send_first_tasks(state, state.attempt, invited | test_silos)
     return True
 
 
@@ -305,7 +307,9 @@ def _step_training(state: State) -> bool:
         replace_finished(state, attempt)
     # This is for speed. Members mostly answer in order, and iterating a dict forwards passes all its deleted slots.
     awaited = reversed(attempt.training)
-    verdict = attempt.verdict(state.settings, state.now, state.membership.all_gone_at(awaited), state.membership)
+    all_gone_at = state.membership.all_gone_at(awaited)
+    ends_at = extension.round_ends_at(state, attempt)
+    verdict = attempt.verdict(state.settings, state.now, all_gone_at, state.membership, ends_at)
     if verdict is not None:
         _close_attempt(state, attempt, verdict)
         return True
@@ -326,7 +330,9 @@ def _end_overdue_tasks(state: State, attempt: Attempt) -> None:
     """Give up the members that have a task of their own for which the time is up."""
     while attempt.other_tasks and state.now >= attempt.other_tasks[0].overdue_at:
         task = attempt.other_tasks.pop(0)
-        for silo in attempt.list_members_on(task):
+        late = attempt.list_members_on(task)
+        extension.note_overruns(state, attempt, late)
+        for silo in late:
             state.send_cancel(silo, task.round, task.number, evaluation=False)
             attempt.finish(silo, MemberProgress.LATE)
 
@@ -359,7 +365,9 @@ def _close_attempt(state: State, attempt: Attempt, verdict: Verdict) -> None:
     attempt.closed_at = state.now
     attempt.is_ending &= not attempt.closing  # a closing round needs no room in rounds.total
     if state.membership.patient:
-        state.failed_silos = queued_silos.list_failed(state, attempt)
+        state.failed_silos = queued_silos.list_unreliable(state, attempt)
+    if verdict.deadline and not (state.settings.buffered and verdict.commit):  # stragglers go on until they are overdue
+        extension.note_overruns(state, attempt, attempt.training)
     attempt.continues = state.settings.buffered and verdict.commit and attempt.round < state.settings.total
     outcomes = _count_outcomes(state, attempt, deadline=verdict.deadline and not attempt.continues)
     if not attempt.continues:
@@ -500,20 +508,25 @@ def _awaits_eligible_silos(state: State, evaluation: EvaluationAttempt) -> bool:
     return may_repeat and evaluation.failed_by_ineligibility(state.settings.quorum)
 
 
-def _open_evaluation(state: State) -> bool:
-    if queued_silos.is_everybody_queued(state):
+def _open_evaluation(state: State, *, only_tests: bool = False) -> bool:
+    if not only_tests and (queued_silos.is_everybody_queued(state) or held_evaluations.awaits_masking_silos(state)):
         return False
     busy = state.get_stragglers()
     # A silo whose link has just dropped gets its task when it is back, so that the pooled metrics do not lack it.
     cohort = frozenset(state.membership.evaluators(busy)) | state.membership.just_left(state.now).difference(busy)
     cohort |= state.membership.queues.paused
-    deadline = state.now + state.settings.evaluation_timeout
+    if only_tests:
+        cohort &= state.membership.test_silos
+    deadline = state.now + state.settings.longest_evaluation
     evaluation = EvaluationAttempt(state.saved.committed, state.saved.committed_attempt, deadline, set(cohort))
-    evaluation.timeout = state.settings.evaluation_timeout
+    evaluation.timeout = state.settings.longest_evaluation
+    evaluation.extension = state.settings.evaluation_extension
+    extension.withhold(state, evaluation, cohort)
+    evaluation.only_tests = only_tests
     evaluation.test_silos = state.membership.test_silos
     evaluation.is_initial = _initial_evaluation_due(state)
-    may_be_last = _has_last_model(state) or state.saved.is_closed or state.job.spec.rounds.stop_when.metric is not None
-    evaluation.awaits_test_silos = evaluation.is_initial or may_be_last
+    evaluation.is_final = only_tests or _has_last_model(state) or state.saved.is_closed
+    evaluation.awaits_test_silos = evaluation.is_final or evaluation.is_initial or state.settings.selects_by_metric
     if evaluation.is_initial and state.evaluation is not None:
         evaluation.attempt = state.evaluation.attempt + 1  # to the same task, a client would send its decline again
     state.evaluation = evaluation
@@ -533,20 +546,19 @@ def _step_evaluating(state: State) -> bool:
     """Close the evaluation when it is over or the job ends. A suspension interrupts it; it is repeated afterwards."""
     evaluation = state.evaluation
     assert evaluation is not None
-    if state.membership.queues or evaluation.is_held:
-        queued_silos.update_evaluation(state, evaluation)
-    ends_at = evaluation.ends_at(state.membership.all_gone_at(evaluation.awaited))
-    over = state.end is not None or state.now >= ends_at
+    if state.end is None and not state.settings.suspended:
+        held_evaluations.update(state, evaluation)
+    is_due = not evaluation.is_held and state.now >= extension.evaluation_ends_at(state, evaluation)
+    over = state.end is not None or is_due
     if not over and not state.settings.suspended:
         return False
     for silo in sorted(evaluation.awaited):
         state.send_cancel(silo, evaluation.round, evaluation.attempt, evaluation=True)
-    if over and not _awaits_eligible_silos(state, evaluation):
+    if over and not (_awaits_eligible_silos(state, evaluation) or held_evaluations.awaits_masking_silos(state)):
         if state.end is None:
             _note_late_evaluators(state, evaluation)
-            state.saved.queued_test_silos = len(
-                queued_silos.list_queued(state) & evaluation.test_silos - evaluation.tested
-            )
+            extension.note_overruns(state, evaluation, evaluation.awaited)
+            state.saved.queued_test_silos = held_evaluations.count_queued_test_silos(state, evaluation)
         state.phase = Phase.RELEASING
         state.unmasking = state.masks_evaluations
         if state.unmasking:
@@ -598,10 +610,11 @@ def next_wake(state: State) -> float | None:
             moments.append(state.ledgers_asked + preflight.LEDGER_SECONDS)
     elif state.phase is Phase.TRAINING and state.attempt is not None:
         moments += state.attempt.list_wake_times(state.membership.all_gone_at(state.attempt.training))
+        moments.append(extension.round_ends_at(state, state.attempt))
     elif state.phase is Phase.EVALUATING and state.evaluation is not None:
         evaluation = state.evaluation
-        moments.append(evaluation.ends_at(state.membership.all_gone_at(evaluation.awaited)))
-        moments += [evaluation.deadline, *map(evaluation.deadline_of, evaluation.extra_seconds)]
+        moments += [extension.evaluation_ends_at(state, evaluation), evaluation.timeout_at]
+        moments += [extension.due_at(state, evaluation, silo) for silo in evaluation.extra_seconds]
     return min((moment for moment in moments if state.now < moment < math.inf), default=None)
 
 

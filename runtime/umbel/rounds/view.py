@@ -8,7 +8,7 @@ from typing import Any
 
 from umbel.common.contracts import job_states
 from umbel.privacy.noise import MAX_PARTICIPATIONS
-from umbel.rounds import preflight, queued_silos, reasons, transitions
+from umbel.rounds import extension, preflight, queued_silos, reasons, transitions
 from umbel.rounds.state import Phase, State
 from umbel.rounds.warnings import (
     DEADLINE_TOO_NEAR,
@@ -26,6 +26,11 @@ from umbel.rounds.warnings import (
     warnings_of,
 )
 
+BELOW_THRESHOLDS = (
+    "the evaluation stays open until absent silos return, because without them it is below spec.privacy.minCohort or "
+    "minExamples"
+)
+
 
 @dataclass(frozen=True, slots=True)
 class View:
@@ -34,8 +39,8 @@ class View:
     Attributes:
         phase: Gathering, Training, Closing, Evaluating, Releasing, Suspended, Complete or Failed.
         round: The round that is open, is being evaluated or released, or comes next.
-        seconds_left: The time until the deadline of the training or evaluation. None in other phases, and while
-            only queued silos are awaited.
+        seconds_left: The time until the deadline of the training or evaluation, without an extension that has not
+            begun. None in other phases, and while only queued or absent silos hold it open.
         seconds_to_end: The time until round ``total`` is done at the measured pace, or None if unknown. A script or
             ``stopWhen`` may end the job sooner.
     """
@@ -54,7 +59,7 @@ class View:
     preparing: bool = False  # spec.prepare has no result yet
     warnings: Mapping[str, str] = field(default_factory=dict)  # by kind
     seconds_to_end: float | None = None
-    timeout: float = 0.0  # with ``evaluation_timeout``: as edited while the job runs
+    timeout: float = 0.0  # with ``evaluation_timeout``: as edited, and with the extension if rounds need it
     evaluation_timeout: float = 0.0
     rounds_without_a_silo: int = 0  # with the next: in a row, and 0 unless every round asks every silo
     rounds_with_late_evaluations: int = 0
@@ -66,7 +71,10 @@ class View:
 
 
 def view_of(state: State, now: float) -> View:
-    deadline = _deadline(state)
+    is_extended = extension.is_extended(state, now)
+    deadline = _deadline(state, is_extended=is_extended)
+    pace = state.saved.pace.seconds_per_round or 0.0
+    is_slow = is_extended or pace > state.settings.timeout
     reason, message = _explain(state, now)
     round, attempt, invited = _current_round(state)
     noise = state.settings.noise
@@ -85,8 +93,8 @@ def view_of(state: State, now: float) -> View:
         epsilon=noise.spent(state.saved.trainings, state.saved.evaluations) if noise else None,
         warnings=_collect_warnings(state),
         seconds_to_end=seconds_to_end,
-        timeout=state.settings.timeout,
-        evaluation_timeout=state.settings.evaluation_timeout,
+        timeout=state.settings.longest if is_slow else state.settings.timeout,
+        evaluation_timeout=state.settings.longest_evaluation if is_slow else state.settings.evaluation_timeout,
         rounds_without_a_silo=state.saved.attendance.rounds_without_a_silo,
         rounds_with_late_evaluations=state.saved.attendance.late_evaluations_in_a_row,
         lost_rounds=state.saved.lost_rounds,
@@ -123,10 +131,10 @@ def _collect_warnings(state: State) -> dict[str, str]:
     settings = state.settings
     ended = bool(saved.outcome)
     warnings = warnings_of(
-        state.job, saved.partial_work, saved.stopping, timeout=settings.timeout, ended=ended, initial=saved.initial
+        state.job, saved.partial_work, saved.stopping, timeout=settings.longest, ended=ended, initial=saved.initial
     )
-    warnings |= missing_silo_warnings(saved.absences, saved.attendance, saved.committed, settings.timeout, ended=ended)
-    warnings |= late_evaluation_warnings(saved.attendance, settings.evaluation_timeout, ended=ended)
+    warnings |= missing_silo_warnings(saved.absences, saved.attendance, saved.committed, settings.longest, ended=ended)
+    warnings |= late_evaluation_warnings(saved.attendance, settings.longest_evaluation, ended=ended)
     if saved.initial is not None:
         warnings |= saved.initial.warnings(ended=ended)
     warnings |= saved.examples.warnings()
@@ -185,11 +193,14 @@ def _phase(state: State) -> str:
     return job_states.SUSPENDED if state.settings.suspended and state.phase is Phase.GATHERING else state.phase.value
 
 
-def _deadline(state: State) -> float | None:
+def _deadline(state: State, *, is_extended: bool) -> float | None:
     step = state.open_step
     if step is None or (step.is_held and not any(map(state.membership.is_connected, queued_silos.list_awaited(state)))):
         return None
-    return step.last_deadline
+    if not (step.was_held or is_extended):
+        return step.timeout_at
+    times = map(step.deadline_of if is_extended else step.timeout_at_of, step.list_awaited())
+    return max([step.timeout_at, *times])
 
 
 def _current_round(state: State) -> tuple[int, int, int]:
@@ -218,6 +229,11 @@ def _explain(state: State, now: float) -> tuple[str, str]:
         step = "round" if state.phase is Phase.TRAINING else "evaluation"
         queued = describe_queued(len(queued_silos.list_queued(state)))
         return reasons.WAITING_FOR_QUEUED_SILOS, f"{queued}; the {step} stays open until enough silos have answered"
+    if state.phase is Phase.EVALUATING and state.evaluation is not None and state.evaluation.is_held:
+        return reasons.WAITING_FOR_ABSENT_SILOS, BELOW_THRESHOLDS
+    if extension.is_extended(state, now):
+        step = "round" if state.phase is Phase.TRAINING else "evaluation"
+        return reasons.EXTENDED, describe_extension(step)
     match state.phase:
         case Phase.TRAINING:
             return reasons.ROUND_OPEN, ""
@@ -229,6 +245,10 @@ def _explain(state: State, now: float) -> tuple[str, str]:
             return reasons.RELEASING, ""
         case Phase.GATHERING:
             return _explain_waiting(state, now)
+
+
+def describe_extension(step: str) -> str:
+    return f"the {step} is extended, for up to a day, because a silo is still working"
 
 
 def describe_queued(silos: int) -> str:

@@ -19,7 +19,7 @@ from umbel.report.metric_notes import list_caveats
 from umbel.report.records import LOSS, Record, final, incomplete, labelled, until_restored
 from umbel.report.units import in_rounds
 from umbel.report.validation.estimates import describe_silos, get_overall
-from umbel.rounds.reasons import PROGRAM_RUNNING
+from umbel.rounds.reasons import EXTENDED, PROGRAM_RUNNING
 from umbel.runner.status import Status
 
 ROUNDS_SHOWN = 8
@@ -65,21 +65,22 @@ class PlainPresenter(QuietPresenter):
     def __init__(self, told: tuple[int, int] = NOTHING, clock: Callable[[], float] = time.monotonic) -> None:
         self._rounds = NewRounds(told)
         self._clock = clock
-        self._open_step = (0, 0, "")  # round, attempt and phase
+        self._open_step = (0, 0, "", False)  # round, attempt, phase, and whether it is extended
         self._message_due = math.inf
 
     def show(self, status: Status) -> None:
         for record in self._rounds.new(status):
             if status.total or record.round or record.evaluate:  # test silos' results follow the job's outcome
                 click.echo(line(record, status))
-        step = (status.round, status.attempt, status.phase)
+        step = (status.round, status.attempt, status.phase, status.reason == EXTENDED)
         if step != self._open_step:
             self._open_step = step
             self._message_due = self._clock() + LONG_SECONDS
         if status.deadline is not None and self._clock() >= self._message_due:
             self._message_due = math.inf
             step_name = f"{status.phase.lower()} in round {status.round}" if status.total else "evaluating"
-            self.note(f"{step_name}: {status.times_left}")
+            extension = f"{status.message}; " if status.reason == EXTENDED else ""
+            self.note(f"{step_name}: {extension}{status.times_left}")
 
 
 class ProgramPresenter(QuietPresenter):
@@ -90,7 +91,7 @@ class ProgramPresenter(QuietPresenter):
         self._next = 0.0
 
     def show(self, status: Status) -> None:
-        if status.reason == PROGRAM_RUNNING:
+        if status.reason in (PROGRAM_RUNNING, EXTENDED):
             self.step(status.message)
 
     def step(self, text: str) -> None:

@@ -9,6 +9,7 @@ from umbel.common.contracts.subgroup_levels import describe_subgroups
 from umbel.errors import CliError
 from umbel.job import FederatedJob, load, resolve
 from umbel.manifest.preparation import KEPT
+from umbel.manifest.resolve import longest_round_seconds
 from umbel.manifest.yaml_io import scalar
 from umbel.report import page as report_page
 from umbel.report import records
@@ -167,7 +168,7 @@ def _training_settings(job: FederatedJob) -> Iterator[tuple[str, str]]:
     yield "updates per round", f"{rounds.updates} requested, {rounds.quorum} required"
     yield (
         "round",
-        f"timeout {in_seconds(rounds.timeout_seconds)}, grace period {in_seconds(rounds.grace_seconds or 0)}",
+        f"timeout {in_seconds(longest_round_seconds(spec))}, grace period {in_seconds(rounds.grace_seconds or 0)}",
     )
     yield "partial updates", rounds.partial_updates or BY_CLASS
     every = spec.evaluation.every_rounds

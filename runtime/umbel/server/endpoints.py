@@ -214,7 +214,7 @@ def edits_of(body: Any) -> tuple[dict[str, float], str | None]:
         raise web.HTTPBadRequest(text=f"the body must be an object with some of {', '.join(EDIT_BOUNDS)}, output\n")
     numbers = {name: value for name, value in body.items() if name != "output"}
     for name, value in numbers.items():
-        if name == "gatherSeconds" and value is None:
+        if name in ("gatherSeconds", "evaluationTimeoutSeconds") and value is None:
             numbers[name] = UNSET
             continue
         low, high = EDIT_BOUNDS[name]

@@ -85,8 +85,9 @@ class EngineDriver:
         self._submitted: Future[None] | None = None  # the last arithmetic
         self._prepared: Future[None] | None = None  # is done once the strategy is prepared for the open round
         self._counted: Callable[[], None] = lambda: None  # belongs to the update that is being handled
-        uploads.seconds_left = lambda: self.view().seconds_left or 0.0
+        uploads.seconds_left = lambda: self.engine.seconds_to_upload(self.clock())
         sessions.silos.list_paused_without_work = self.engine.list_paused_without_work
+        sessions.silos.list_crash_loops = self.engine.list_crash_loops
         model.earlier_in_use = self.engine.earlier_models
         self.exchange = aggregation_of(job).rounds(uid, self.coordinator, self, self._send_step, self._subject)
 

@@ -12,6 +12,7 @@ from umbel.manifest.checks.compatibility import SPOOL as SPOOL_SETTING
 from umbel.manifest.checks.privacy_conflicts import EXCLUSIONS
 from umbel.manifest.fields.kubernetes import SILO_MEMORY, SILO_VOLUME, Resources
 from umbel.manifest.fields.quantity import parse
+from umbel.manifest.resolve import longest_evaluation_seconds, longest_round_seconds
 from umbel.sizing import machine, silo
 from umbel.sizing.job import JobNeeds, Transfers, job_needs, memory_limit, most_ranks, ranks_in
 from umbel.sizing.job import server_limit as server_limit
@@ -52,8 +53,8 @@ def timeout_warnings(job: FederatedJob, transfers: Transfers, link: float) -> It
     first_training = training + transfers.first_extra / link if rounds.total else 0
     evaluating = transfers.exact / link if evaluation.every_rounds else 0
     for setting, allowed, needed, work in (
-        ("spec.rounds.timeoutSeconds", rounds.timeout_seconds, first_training, "training"),
-        ("spec.evaluation.timeoutSeconds", evaluation.timeout_seconds or math.inf, evaluating, "evaluating"),
+        ("spec.rounds.timeoutSeconds", longest_round_seconds(job.spec), first_training, "training"),
+        ("spec.evaluation.timeoutSeconds", longest_evaluation_seconds(job.spec), evaluating, "evaluating"),
         ("spec.activeDeadlineSeconds", job.spec.active_deadline_seconds, rounds.total * training, "all training"),
     ):
         if needed >= allowed:

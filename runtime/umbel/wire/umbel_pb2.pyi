@@ -355,8 +355,10 @@ class Leaving(_message.Message):
     def __init__(self, requeues: bool = ...) -> None: ...
 
 class Pause(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("if_stalled",)
+    IF_STALLED_FIELD_NUMBER: _ClassVar[int]
+    if_stalled: bool
+    def __init__(self, if_stalled: bool = ...) -> None: ...
 
 class Task(_message.Message):
     __slots__ = ("phase", "round", "attempt", "epoch", "model_version", "model_digest", "seconds_left", "grace_seconds", "strategy", "strategy_parameters", "training_loss", "accepts_partial", "model_codec", "timeout_seconds", "oldest_round", "rounds", "committed", "model_difference")

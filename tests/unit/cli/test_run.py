@@ -199,7 +199,7 @@ class TestDryRun:
             "#   model: 2 tensors, 650 values, 2.6 kB",
             "#   download: 7.8 kB (3 silos",
             "#   upload: 7.8 kB (3 updates of 2.6 kB)",
-            "#     training: at most 10 min; silos are notified 60 s before",
+            "#     training: at most 24 h; silos are notified 60 s before",
             "# warning: spec.rounds.quorum:",
         ):
             assert part in result.output

@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager
 import numpy as np
 import pytest
 
+from umbel.client.connection import pause_timer
 from umbel.client.connection.member import Paused
 from umbel.client.connection.training_member import TrainingMember
 from umbel.client.storage import checkpoints
@@ -29,8 +30,8 @@ def server():
 
 
 @asynccontextmanager
-async def joined(server, state):
-    member = TrainingMember(user_code(Adding(), state), server.connect, EAGER, pause_after=0.01)
+async def joined(server, state, **options):
+    member = TrainingMember(user_code(Adding(), state), server.connect, EAGER, **(options or {"pause_after": 0.01}))
     running = asyncio.ensure_future(member.run())
     try:
         async with asyncio.timeout(LONG):
@@ -68,6 +69,28 @@ async def test_a_client_keeps_an_update_that_the_server_may_want_again(server, t
         await server.updates.get()
         await member._tasks.until_idle()
         assert not member._tasks.keeps_work
+
+
+async def test_a_client_that_keeps_an_update_stays_and_says_why(server, tmp_path, caplog):
+    server.features = ["pausing", "pausing-if-stalled"]
+    with caplog.at_level(logging.WARNING, "umbel.client"):
+        async with joined(server, tmp_path) as (_, _, session):
+            server.answering.clear()
+            session.say(server.task(1))
+            await server.updates.get()
+            while not session.silent:  # its requests from before the task
+                await session.heard()
+            session.say(pb.ServerMessage(cancel=pb.Cancel(round=1, attempt=1, phase=pb.TRAIN, repeats=True)))
+            server.answering.set()
+            assert (await session.heard()).pause.if_stalled
+    assert "does not pause, because it keeps an update" in caplog.text
+
+
+async def test_a_client_in_a_batch_job_asks_to_pause_if_the_job_is_stalled(server, tmp_path, monkeypatch):
+    monkeypatch.setattr(pause_timer, "STALL_CHECK_SECONDS", 0.01)
+    server.features = ["pausing-if-stalled"]
+    async with joined(server, tmp_path, in_batch_job=True) as (_, _, session):
+        assert (await session.heard()).pause.if_stalled
 
 
 async def test_without_an_offer_the_client_stays_and_says_why_once(server, tmp_path, caplog):

@@ -25,7 +25,7 @@ class TestDefaults:
         }
         assert (spec.rounds.total, spec.rounds.timeout_seconds) == (50, 600)
         assert (spec.seed, spec.suspend, spec.active_deadline_seconds) == (0, False, 604_800)
-        assert (spec.evaluation.every_rounds, spec.evaluation.timeout_seconds) == (1, 600)
+        assert (spec.evaluation.every_rounds, spec.evaluation.timeout_seconds) == (1, None)
         assert (spec.privacy.min_cohort, spec.privacy.min_examples) == (3, 11)
         assert (spec.limits.max_examples, spec.limits.max_abs) == (10**9, 1024.0)
         assert (spec.strategy.name, spec.strategy.weighting) == ("FedAvg", "Examples")

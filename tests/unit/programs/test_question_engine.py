@@ -158,3 +158,40 @@ def test_an_attempt_counts_if_a_connected_silo_has_not_answered_either() -> None
     inquiry.advance(10)
     assert inquiry.question is not None
     assert inquiry.question.failures == 1
+
+
+def without_a_timeout() -> QuestionEngine:
+    """Returns an open question that only the silo c has not answered."""
+    inquiry = QuestionEngine(resolve(parse(manifest("abc", app=OWN))).spec, ProgramProgress(), 0, listed=True)
+    for silo in "abc":
+        inquiry.joined(silo)
+    inquiry.ask("count", 0)
+    inquiry.advance(0)
+    for silo in "ab":
+        inquiry.take(silo, 1, 1, answer(1), 0)
+    return inquiry
+
+
+def test_a_question_is_extended_once_for_a_connected_silo() -> None:
+    inquiry = without_a_timeout()
+    assert not inquiry.advance(86_399)
+    assert (inquiry.view(86_399).reason, inquiry.view(86_399).seconds_left) == ("Extended", 1)
+    assert inquiry.advance(86_400) == ["a", "b", "c"]
+    assert inquiry.advance(86_400 + 600) == ["a", "b", "c"], "c has missed its extension"
+
+
+def test_a_question_is_not_extended_for_a_dead_silo() -> None:
+    inquiry = without_a_timeout()
+    inquiry.advance(3600)
+    inquiry.left("c")
+    inquiry.advance(3659)
+    assert inquiry.view(3659).attempt == 1
+    inquiry.advance(3660)
+    assert inquiry.view(3660).attempt == 2
+
+
+def test_a_question_is_not_extended_for_a_client_that_keeps_restarting() -> None:
+    inquiry = without_a_timeout()
+    for _ in range(3):
+        inquiry.joined("c", reconnected=False)
+    assert inquiry.advance(600) == ["a", "b", "c"]

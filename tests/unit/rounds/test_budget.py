@@ -89,10 +89,13 @@ def test_a_spent_job_without_a_budget_for_metrics_ends_at_once() -> None:
     assert (play.reason, of(play.done, do.OpenEvaluation)) == ("BudgetSpent", [])
 
 
-def test_a_spent_job_ends_even_if_no_silo_returns_to_evaluate() -> None:
+def test_a_spent_job_ends_once_its_silos_have_returned_to_evaluate() -> None:
     play = start("Member")
     play.whole_round()
     play = restart(play, 2).restart()
     play.wait(1000)
+    assert play.reason == "WaitingForAbsentSilos"
+    play.join_all()
+    play.evaluate(*play.sessions)
     play.evaluated()
     assert (play.phase, play.reason) == ("Complete", "BudgetSpent")

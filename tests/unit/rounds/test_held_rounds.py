@@ -6,8 +6,9 @@ from typing import Any
 
 import pytest
 from manifests import job_manifest
-from unit.rounds.play import Play, job, last, of, only
+from unit.rounds.play import Play, job, kinds, last, of, only
 
+from umbel.common.contracts.failure_report import MEMORY
 from umbel.job import FederatedJob, parse, resolve
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
@@ -224,13 +225,97 @@ def test_the_wider_report_holds_a_round_but_shortens_no_wait() -> None:
 def test_a_crash_loop_through_the_queue_still_fails_the_job() -> None:
     play = centers()
     play.join_all()
-    for _ in range(3):
+    for _ in range(2 + 3):  # two crashes are waited for, and three attempts may be abandoned
+        assert of(play.done, do.Finish) == []
         play.updates("s0", "s1")
-        play.leave("s2")
-        play.tell(ev.ClientsCrashed(frozenset({"s2"})))
-        play.requeue("s2")
+        kill(play, "s2")
         play.start("s2")
     assert only(play.done, do.Finish).reason == reasons.TOO_MANY_ABANDONED
+
+
+def kill(play: Centers, silo: str) -> None:
+    """The operator repeats its report of the crash while the next client is queued."""
+    play.leave(silo)
+    play.tell(ev.ClientsCrashed(frozenset({silo})))
+    play.requeue(silo)
+    play.tell(ev.ClientsCrashed(frozenset({silo})))
+
+
+def with_work_of_queued_silos() -> Centers:
+    play = centers()
+    play.join_all()
+    play.updates("s0", "s1")
+    play.requeue("s0", "s1")
+    play.wait(90)
+    return play
+
+
+@pytest.mark.parametrize("killed", ["a batch job", "a pod", "the code's process"])
+def test_a_killed_client_costs_no_other_silo_its_work(killed: str) -> None:
+    play = with_work_of_queued_silos()
+    for _ in range(2):
+        if killed == "a batch job":
+            kill(play, "s2")
+            play.wait(DAY)
+            actions = play.start("s2")
+        elif killed == "a pod":
+            actions = play.leave("s2") + play.join("s2")
+        else:
+            actions = play.decline("s2", reason=MEMORY)
+            assert kinds(actions)[:2] == ["SendCancel", "SendTask"]
+        assert only(actions, do.SendTask).seconds_left == 100
+        play.wait(90)
+    assert only(play.update("s2"), do.Commit).attempt == 1
+
+
+def test_code_that_keeps_being_killed_ends_the_attempt() -> None:
+    play = with_work_of_queued_silos()
+    abandoned = [bool(of(play.decline("s2", reason=MEMORY), do.Abandon)) for _ in range(3)]
+    assert abandoned == [False, False, True]
+
+
+def test_a_client_that_crashes_before_it_connects_is_in_a_crash_loop() -> None:
+    play = with_work_of_queued_silos()
+    kill(play, "s2")
+    for _ in range(2):
+        assert of(play.wait(DAY), do.Abandon) == []
+        assert play.engine.list_crash_loops() == set()
+        play.tell(ev.QueuedChanged(frozenset({"s0", "s1"})))
+        play.tell(ev.ClientsCrashed(frozenset({"s2"})))
+        play.tell(ev.QueuedChanged(play.queue))
+    assert only(play.done, do.Abandon).counted
+    assert play.engine.list_crash_loops() == {"s2"}
+
+
+def test_a_silo_that_has_joined_after_a_crash_loop_counts_as_queued_again() -> None:
+    play = centers()
+    play.join_all()
+    for _ in range(3):
+        kill(play, "s2")
+        play.start("s2")
+    play.updates("s0", "s1")
+    play.requeue("s2")
+    assert of(play.wait(DAY), do.Abandon) == []
+    assert play.reason == reasons.WAITING_FOR_QUEUED_SILOS
+
+
+def test_a_queued_silo_replaces_one_that_keeps_disconnecting() -> None:
+    """s2 is absent at the deadline, and connected again when the next attempt opens."""
+    play = centers(4, evaluation=UNEVALUATED)
+    play.start("s3")
+    play.requeue("s3")
+    play.join("s0", "s1", "s2")
+    assert "s3" not in last(play.done, do.OpenRound).cohort
+    play.updates("s0", "s1")
+    play.wait(99)
+    play.leave("s2")
+    play.wait(1)
+    play.join("s2")
+    assert len(of(play.done, do.Abandon)) == 1
+    play.updates("s0", "s1")
+    assert of(play.wait(DAY), do.Abandon) == []
+    play.visit("s3")
+    assert of(play.done, do.Commit)
 
 
 def test_a_queue_fails_a_job_only_at_its_deadline() -> None:
@@ -281,7 +366,8 @@ def test_a_leaving_silo_counts_as_queued_from_its_last_update() -> None:
     play.evaluate("s0", "s1")
     assert of(play.wait(99), do.CloseEvaluation) == []
     assert play.reason == reasons.WAITING_FOR_QUEUED_SILOS
-    assert of(play.wait(1), do.CloseEvaluation), "no agent has confirmed the queue within a timeout"
+    play.wait(1)
+    assert play.reason == reasons.WAITING_FOR_ABSENT_SILOS, "no agent has confirmed the queue within a timeout"
 
 
 def test_a_leaving_silo_is_not_invited_again() -> None:
@@ -372,18 +458,69 @@ def test_an_evaluation_that_may_be_the_last_waits_for_a_queued_test_silo(rounds:
         assert of(play.evaluate("s3"), do.CloseEvaluation)
 
 
-def test_a_job_whose_scripts_end_early_warns_of_a_queued_test_silo() -> None:
+def test_every_evaluation_that_model_keep_may_choose_waits_for_a_queued_test_silo() -> None:
+    play = Centers(job_with_test_silo(model={"keep": {"metric": "loss"}}))
+    play.queue = frozenset({"s3"})
+    for silo in ("s0", "s1", "s2"):
+        play.start(silo)
+    play.updates("s0", "s1", "s2")
+    play.committed()
+    assert of(play.evaluate("s0", "s1", "s2") + play.wait(DAY), do.CloseEvaluation) == []
+
+
+@pytest.mark.parametrize(("total", "waits"), [(1, True), (2, False)])
+def test_the_final_evaluation_waits_for_a_queued_silo_that_the_quorum_does_not_need(total: int, waits: bool) -> None:
+    play = centers(4, rounds={"total": total})
+    play.join_all()
+    play.updates("s0", "s1", "s2", "s3")
+    play.requeue("s3")
+    play.committed()
+    assert bool(of(play.evaluate("s0", "s1", "s2") + play.wait(DAY), do.CloseEvaluation)) is not waits
+
+
+def end_scripts(play: Play, *silos: str) -> None:
+    opened = last(play.done, do.OpenRound)
+    for silo in silos:
+        play.tell(ev.Declined(silo, opened.round, opened.attempt, evaluation=False, reason="DECLINE_DONE"))
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_queued_test_silo_evaluates_the_final_model_of_scripts_that_end_early(restarts: bool) -> None:
     play = Centers(job_with_test_silo(app={"script": "train.py", "sample": "s"}))
     play.queue = frozenset({"s3"})
     for silo in ("s0", "s1", "s2"):
         play.start(silo)
     play.whole_round()
-    assert play.engine.view(play.now).warnings == {}
-    for attempt in (1, 2):  # the second one would let the test silo's script end
+    end_scripts(play, "s0", "s1", "s2")
+    if restarts:
+        play = Centers(play.job, snapshot=play.engine.snapshot(), epoch=2)
+        play.queue = frozenset({"s3"})
         for silo in ("s0", "s1", "s2"):
-            play.tell(ev.Declined(silo, 2, attempt, evaluation=False, reason="DECLINE_DONE"))
+            play.start(silo)
+        end_scripts(play, "s0", "s1", "s2")
+    assert of(play.wait(DAY), do.SendTask) == [], "the training silos' metrics of this model are released"
+    assert play.reason == reasons.WAITING_FOR_QUEUED_SILOS
+    task = only(play.start("s3"), do.SendTask)
+    assert (task.evaluation, task.round) == (True, 1)
+    assert only(play.evaluate("s3"), do.CloseEvaluation).only_tests
+    play.evaluated()
+    end_scripts(play, "s0", "s1", "s2", "s3")
+    assert (play.phase, play.engine.view(play.now).warnings) == ("Complete", {})
+
+
+def test_test_silos_with_a_pooled_value_do_not_evaluate_a_model_twice() -> None:
+    """The difference of the two values would be the metrics of s6."""
+    silos = [{"name": f"s{i}", "dataset": "d", "role": "Train" if i < 3 else "Evaluate"} for i in range(7)]
+    spec = {"app": {"script": "train.py", "sample": "s"}, "rounds": {"total": 2}, "silos": silos}
+    play = Centers(resolve(parse(job_manifest("demo", spec))))
+    play.queue = frozenset({"s6"})
+    for number in range(6):
+        play.start(f"s{number}", examples=20)
+    play.whole_round()
+    for _ in range(2):  # the second attempt lets the test silos' scripts end
+        end_scripts(play, *(f"s{number}" for number in range(6)))
     assert play.phase == "Complete"
-    assert "lacks 1 of 1 test silos, which were queued" in play.restart().engine.view(play.now).warnings["SilosMissing"]
+    assert "lacks 1 of 4 test silos, which were queued" in play.restart().engine.view(play.now).warnings["SilosMissing"]
 
 
 def test_no_round_opens_while_only_a_test_silo_is_connected() -> None:
@@ -551,6 +688,21 @@ def test_a_late_report_does_not_make_a_paused_silo_queued(report_ends: str) -> N
     assert play.engine.view(play.now).queued == 0
     play.tell(ev.QueuedChanged(frozenset({"s0"})))
     assert play.engine.view(play.now).queued == 1, "its next start"
+
+
+@pytest.mark.parametrize("third_silo", ["dead", "queued"])
+def test_a_batch_job_gives_up_its_allocation_after_an_hour_without_a_quorum(third_silo: str) -> None:
+    def is_paused(seconds: float) -> bool:
+        play.wait(seconds)
+        return bool(of(play.tell(ev.PauseAsked("s0", play.sessions["s0"], if_stalled=True)), do.EndSession))
+
+    play = centers()
+    play.queue = frozenset({"s2"} if third_silo == "queued" else ())
+    play.start("s0")
+    play.start("s1")
+    assert [is_paused(3599), is_paused(1)] == [False, third_silo == "dead"]
+    assert len(only(play.start("s2"), do.OpenRound).cohort) == 3
+    assert play.engine.list_paused_without_work() == set()
 
 
 def test_a_silo_with_a_task_does_not_pause() -> None:

@@ -302,11 +302,12 @@ def test_after_a_restart_an_evaluation_waits_gather_seconds_for_the_members() ->
     assert only(later.wait(1), do.OpenEvaluation).cohort == {"s2"}
 
 
-def test_after_a_restart_without_members_the_evaluation_has_no_metrics() -> None:
+def test_after_a_restart_without_members_the_evaluation_waits_for_them() -> None:
     play = open_round()
     play.updates("s0", "s1", "s2", "s3")
     later = play.restart(play.engine.snapshot_after_commit())
-    assert kinds(later.wait(60))[:2] == ["OpenEvaluation", "CloseEvaluation"]
+    assert kinds(later.wait(60))[0] == "OpenEvaluation"
+    assert later.reason == "WaitingForAbsentSilos"
 
 
 def test_a_round_that_needs_no_evaluation_is_released_right_after_a_restart() -> None:

@@ -109,7 +109,8 @@ app = App()
 @pytest.mark.parametrize("command", ["simulate", pytest.param("run", marks=pytest.mark.process)])
 def test_the_console_and_the_report_say_it(command: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "worsening.py").write_text(WORSENING)
-    (tmp_path / "job.yaml").write_text(json.dumps(federated_job(app={"client": "worsening:app"}, rounds={"total": 5})))
+    rounds = {"total": 5, "timeoutSeconds": 600}
+    (tmp_path / "job.yaml").write_text(json.dumps(federated_job(app={"client": "worsening:app"}, rounds=rounds)))
     slow = {"device": {"seconds": 1000, "spread": 0}} if command == "simulate" else {}
     run = getattr(umbel, command)(tmp_path / "job.yaml", out=tmp_path / "run", **slow)
     console = "".join(capsys.readouterr())

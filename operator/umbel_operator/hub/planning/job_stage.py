@@ -10,7 +10,14 @@ from umbel.common.contracts.absence_timeout import patience_seconds
 from umbel.common.contracts.silo_causes import ASK_SILO, SUBMIT_CHANGES
 from umbel.job import FederatedJob
 from umbel.manifest.fields.rounds import FINAL_MODEL_ROUNDS, Rounds
-from umbel.rounds.reasons import PREPARATION_FAILED, WAITING_FOR_MEMBERS, WAITING_FOR_QUEUED_SILOS
+from umbel.manifest.resolve import longest_round_seconds
+from umbel.rounds.reasons import (
+    EXTENDED,
+    PREPARATION_FAILED,
+    WAITING_FOR_ABSENT_SILOS,
+    WAITING_FOR_MEMBERS,
+    WAITING_FOR_QUEUED_SILOS,
+)
 from umbel_operator import names
 from umbel_operator.conditions import Condition, find, is_true, seconds
 from umbel_operator.hub import reasons
@@ -91,7 +98,7 @@ def job_stage(
 def is_training(server: ServerAnswer) -> bool:
     """Whether the server answers and has its quorum. The short wait for silos between two rounds counts as training."""
     answer = server.status
-    if answer is None:
+    if answer is None or answer["reason"] == WAITING_FOR_ABSENT_SILOS:
         return False
     return answer["phase"] != job_states.GATHERING or (
         answer["reason"] == WAITING_FOR_MEMBERS and bool(answer["history"])
@@ -154,8 +161,10 @@ def _answer_due(job: FederatedJob, server: ServerAnswer, now: float) -> float:
 def _longest_standstill(job: FederatedJob, status: Object) -> float | None:
     """Returns for how many seconds a healthy server's answer may stay the same. None if there is no limit."""
     spec = job.spec
-    if status["reason"] == WAITING_FOR_QUEUED_SILOS:
+    if status["reason"] in (WAITING_FOR_QUEUED_SILOS, WAITING_FOR_ABSENT_SILOS):
         return None
+    if status["reason"] == EXTENDED:
+        return longest_round_seconds(spec)
     # The upload of the final model may take any time. Older servers do not tell it from the release of a round.
     if status["phase"] == "Releasing" and status.get("copying", spec.tracking is not None or spec.model.output.uri):
         return None
@@ -163,7 +172,7 @@ def _longest_standstill(job: FederatedJob, status: Object) -> float | None:
     steps = 2 if spec.app.program is not None else 1
     longest = {
         job_states.TRAINING: steps * spec.rounds.timeout_seconds,
-        job_states.EVALUATING: spec.evaluation.timeout_seconds,
+        job_states.EVALUATING: spec.evaluation.timeout_seconds or spec.rounds.timeout_seconds,
         job_states.CLOSING: 0,
         job_states.RELEASING: 0,
     }

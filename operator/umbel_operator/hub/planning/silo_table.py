@@ -46,6 +46,9 @@ def rows(view: JobView) -> list[dict[str, str]]:
     table = []
     for silo, server_row in zip(view.silos, silo_rows.from_status(answer or {}, listed), strict=True):
         name = server_row.name
+        if server_row.reason == silo_causes.CRASH_LOOP and silo.reason in silo_causes.WAITS:
+            silo = replace(silo, reason=server_row.reason)
+            queued -= {name}
         if "completionTime" in status and name in before:
             table.append(_final(silo, server_row, before[name]))
         elif answer:

@@ -13,7 +13,7 @@ from umbel.common.contracts.silo_rows import CONNECTED, DISCONNECTED, NONE, PAUS
 from umbel.job import FederatedJob, Pool
 from umbel.manifest.checks.risks import CONDITION as SETTINGS_AT_RISK
 from umbel.manifest.checks.risks import risks
-from umbel.rounds.reasons import PREFLIGHT, PREPARING, WAITING_FOR_LEDGERS, WAITING_FOR_MEMBER_LIST
+from umbel.rounds.reasons import EXTENDED, PREFLIGHT, PREPARING, WAITING_FOR_LEDGERS, WAITING_FOR_MEMBER_LIST
 from umbel_operator import names
 from umbel_operator.conditions import Condition, find, is_true, merge, seconds, shortened, timestamp
 from umbel_operator.health import HUB_NAMESPACE
@@ -401,7 +401,10 @@ def _progressing(view: JobView, pod: PodState, waiting: str) -> Condition:
     if not is_training(server):
         hint = "" if answer["reason"] in (PREFLIGHT, PREPARING, WAITING_FOR_LEDGERS) else _reachability(view)
         return Condition(type_, "True", reasons.WAITING_FOR_SILOS, _too_many_denials(view) or answer["message"] + hint)
-    return Condition(type_, "True", reasons.TRAINING, _describe_absence(view, answer))
+    extension = answer["message"] if answer["reason"] == EXTENDED else ""
+    return Condition(
+        type_, "True", reasons.TRAINING, "; ".join(filter(None, (extension, _describe_absence(view, answer))))
+    )
 
 
 def _describe_absence(view: JobView, answer: Mapping[str, Any]) -> str:

@@ -7,6 +7,7 @@ one may cost the silo a round. So a client stays paused only while the server sa
 from __future__ import annotations
 
 from umbel.common.contracts import job_states, silo_rows
+from umbel.manifest.migration import is_new
 from umbel_operator.hub.planning.participants import SiloStatus
 from umbel_operator.hub.planning.view import JobView
 
@@ -14,7 +15,9 @@ from umbel_operator.hub.planning.view import JobView
 def pause_to_wake(view: JobView, silo: SiloStatus) -> str | None:
     """Returns ``spec.pausing.wake`` of the silo's FederatedClient, or None if the silo does not pause its clients."""
     name = silo.participant.name
-    if not view.observed.silos[name].pauses:
+    site = view.observed.silos[name]
+    # On Slurm, a client also gives up its allocation while the job cannot reach its quorum.
+    if not (site.pauses or (site.uses_slurm and is_new(view.job))):
         return None
     if silo.pause and _has_work(view, name):
         return silo.pause

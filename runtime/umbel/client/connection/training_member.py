@@ -31,6 +31,7 @@ from umbel.common.contracts.protocol_features import (
     FIXED_WEIGHTS,
     LEAVING,
     PAUSING,
+    PAUSING_IF_STALLED,
     SITE_WEIGHTS,
 )
 from umbel.privacy.participation_count import CountUnusable
@@ -48,7 +49,8 @@ class TrainingMember(Member):
     """A silo's part in a training job.
 
     A ``guard`` declines tasks while the silo is not eligible. ``weight`` is the one that its site has chosen, or 0.
-    With ``pause_after``, the client pauses after that many idle seconds.
+    With ``pause_after``, the client pauses after that many idle seconds. One that is ``in_batch_job`` also pauses
+    while the job is stalled.
     """
 
     features = TRAINING_FEATURES
@@ -64,6 +66,7 @@ class TrainingMember(Member):
         weight: int = 0,
         code_check: CodeCheck | None = None,
         pause_after: float | None = None,
+        in_batch_job: bool = False,
     ) -> None:
         super().__init__(connect, timing, rest, protection)
         self._code_check = code_check
@@ -86,7 +89,10 @@ class TrainingMember(Member):
             protection=self._protection,
         )
         self._leaving_confirmed = asyncio.Event()
-        self._pause_timer = PauseTimer(pause_after, self._tasks, code.folders[0]) if pause_after else None
+        may_pause = pause_after or in_batch_job
+        self._pause_timer = PauseTimer(pause_after, self._tasks, code.folders[0]) if may_pause else None
+        if in_batch_job:
+            self._optional_features.append(PAUSING_IF_STALLED)
         if pause_after:
             self._optional_features.append(PAUSING)
 

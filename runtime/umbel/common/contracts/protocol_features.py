@@ -80,3 +80,5 @@ EVALUATION_JOB: Final = "evaluation-job"
 LEAVING: Final = "leaving"
 # Since 0.10.0. In Hello, the client would exit while it is idle. In Welcome, it is started again when there is work.
 PAUSING: Final = "pausing"
+# Since 0.11.0. The same for a pause only while the job has long been without its quorum.
+PAUSING_IF_STALLED: Final = "pausing-if-stalled"

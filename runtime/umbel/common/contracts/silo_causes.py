@@ -22,6 +22,7 @@ WAIT: Final = "wait"
 
 TAKING_SNAPSHOT: Final = "TakingSnapshot"
 GPU_NOT_VISIBLE: Final = "GpuNotVisible"  # the only reason that is shown for a client that trains
+CRASH_LOOP: Final = "CrashLoopBackOff"
 IN_QUEUE: Final = ("Queued", "QueueFull")
 ALLOCATION_ENDED: Final = ("Preempted", "NodeFailed", "TimeLimit", "Stopped", "Ending")
 
@@ -192,7 +193,7 @@ ON_SLURM: Final = {
 
 OF_THE_CLIENT: Final = {
     **dict.fromkeys(
-        ("CrashLoopBackOff", "Failed", "Killed", "StoppedEarly", "Completed"),
+        (CRASH_LOOP, "Failed", "Killed", "StoppedEarly", "Completed"),
         Cause("the client in {} has exited and is restarting", ASK_FOR_LOG),
     ),
     "Refused": Cause(

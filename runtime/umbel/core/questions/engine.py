@@ -2,23 +2,30 @@
 
 A question opens once every silo is connected. If it is not answered by all within the timeout, its attempt is abandoned
 with all of its answers, and the next one opens when every silo is connected.
+
+Without ``rounds.timeoutSeconds``, a question is extended while every silo that has not answered is still connected. As
+in `umbel.rounds.extension`, a silo that has used up an extension gets none until it answers again.
 """
 
 from __future__ import annotations
 
+import math
+from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from umbel.common.contracts import job_states
+from umbel.common.contracts.absence_timeout import patience_seconds
 from umbel.core.questions.answering import Answer
 from umbel.core.questions.collected_answers import CollectedAnswers
 from umbel.job import Spec
-from umbel.manifest.fields.rounds import GATHER_SECONDS
-from umbel.manifest.resolve import gather_seconds
+from umbel.manifest.fields.rounds import DAY, GATHER_SECONDS
+from umbel.manifest.resolve import gather_seconds, may_extend
 from umbel.rounds import events as ev
 from umbel.rounds import reasons
+from umbel.rounds.members.membership import MAX_RESTARTS
 from umbel.rounds.members.queues import Queues
-from umbel.rounds.view import View, describe_queued
+from umbel.rounds.view import View, describe_extension, describe_queued
 from umbel.sdk.questions import Refusal
 
 MAX_MESSAGE = 1000  # characters
@@ -43,7 +50,8 @@ class OpenQuestion:
     """The question that the program is waiting for.
 
     ``deadline`` is None until the attempt opens. ``sent_to`` holds the silos whose current session has received it.
-    ``requeued`` holds the silos that have come back from a queue during the attempt.
+    ``requeued`` holds the silos that have come back from a queue during the attempt. ``extended_until`` is the
+    latest end of an attempt that may be extended, and ``restarts`` counts the clients that have started again in it.
     """
 
     number: int
@@ -53,6 +61,8 @@ class OpenQuestion:
     deadline: float | None = None
     sent_to: set[str] = field(default_factory=set)
     requeued: set[str] = field(default_factory=set)
+    extended_until: float = -math.inf
+    restarts: Counter[str] = field(default_factory=Counter)
 
 
 class QuestionEngine:
@@ -70,6 +80,10 @@ class QuestionEngine:
         self.masked = masked  # a sum of answers has to be unmasked
         self.timeout: float = spec.rounds.timeout_seconds
         self._open_timeout: float = self.timeout  # that of the open question or computation
+        self._may_extend = may_extend(spec)
+        self._has_timeout = spec.rounds.has_timeout
+        self._overrun: set[str] = set()  # the silos that get no extension
+        self._left_at: dict[str, float] = {}
         self.question: OpenQuestion | None = None
         self.progress = ""
         self._members = self.silos if listed else None
@@ -95,6 +109,7 @@ class QuestionEngine:
         if name == "gatherSeconds":
             return self._gather != (GATHER_SECONDS if value == ev.UNSET else value)
         in_use = {"activeDeadlineSeconds": self._active_deadline, "timeoutSeconds": self.timeout}
+        in_use["hasTimeout"] = self._has_timeout
         return name in in_use and value != in_use[name]
 
     def handle(self, event: ev.Event, now: float) -> None:
@@ -108,6 +123,7 @@ class QuestionEngine:
                 self._active_deadline = event.values.get("activeDeadlineSeconds", self._active_deadline)
                 gather = event.values.get("gatherSeconds", self._gather)
                 self._gather = GATHER_SECONDS if gather == ev.UNSET else gather
+                self._has_timeout = bool(event.values.get("hasTimeout", self._has_timeout))
                 self._set_timeout(event.values.get("timeoutSeconds", self.timeout))
             case ev.QueuedChanged() | ev.RequeuingChanged() | ev.ClientsCrashed():
                 self._queues.take_report(event, self._connected, loaded_at=now + self.timeout)
@@ -128,16 +144,18 @@ class QuestionEngine:
         self._open_timeout = max(self._open_timeout, seconds)
         self.timeout = seconds
 
-    def joined(self, silo: str) -> None:
+    def joined(self, silo: str, *, reconnected: bool = True) -> None:
         self._connected.add(silo)
         if self.question is not None:
             self.question.sent_to.discard(silo)
+            self.question.restarts[silo] += self.question.deadline is not None and not reconnected
             if self.question.deadline is not None and self._queues.is_queued(silo, self._now):
                 self.question.requeued.add(silo)
         self._queues.note_join(silo)
 
     def left(self, silo: str) -> None:
         self._connected.discard(silo)
+        self._left_at[silo] = self._now
 
     def ask(self, name: str, now: float) -> None:
         if not self.saved.outcome:
@@ -168,6 +186,7 @@ class QuestionEngine:
             return None
         answers = self.question.answers
         answers.add(silo, answer)
+        self._overrun.discard(silo)
         if answers.missing or (self.masked and answers.has_sum):
             return None
         self.settle(now)
@@ -210,11 +229,25 @@ class QuestionEngine:
         if question is not None and question.deadline is None and self._connected == self.silos:
             self._open_timeout = self.timeout
             question.deadline = now + self.timeout
+            if self._may_extend and not self._has_timeout:
+                question.extended_until = now + DAY
         if question is None or question.deadline is None:
             return ()
         due = (self._connected & question.answers.missing) - question.sent_to
         question.sent_to |= due
         return sorted(due)
+
+    def _is_extended(self, question: OpenQuestion, now: float) -> bool:
+        """Whether the timeout is over, and the sum can still be completed by silos that are working."""
+        missing = question.answers.missing
+        if question.deadline is None or not question.deadline <= now < question.extended_until:
+            return False
+        return bool(missing) and all(self._is_working(question, silo, now) for silo in missing)
+
+    def _is_working(self, question: OpenQuestion, silo: str, now: float) -> bool:
+        if silo in self._overrun or question.restarts[silo] > MAX_RESTARTS:
+            return False
+        return silo in self._connected or now < self._left_at.get(silo, -math.inf) + patience_seconds(self.timeout)
 
     def _list_queued(self) -> set[str]:
         return self._queues.list_queued(self._connected, self._now) & self.silos
@@ -237,6 +270,11 @@ class QuestionEngine:
             )
             self.end(job_states.FAILED, reasons.PROGRAM_FAILED, message)
         elif question is not None and question.deadline is not None and now >= question.deadline:
+            if self._is_extended(question, now):
+                return
+            if now >= question.extended_until > question.deadline:
+                self._overrun |= question.answers.missing
+                timeout = f"spec.rounds.timeoutSeconds ({DAY}, with its extension)"
             who = f"{len(question.answers.missing) or 'some'} of {len(self.silos)} silos"
             self.fail_attempt(f"{who} did not answer {question.answers.name} within {timeout}")
 
@@ -255,6 +293,8 @@ class QuestionEngine:
         question = self.question
         deadline = question.deadline if question else None
         phase, reason, message = self._describe(now)
+        if question is not None and self._is_extended(question, now):
+            deadline, reason, message = question.extended_until, reasons.EXTENDED, describe_extension("question")
         return View(
             phase=phase,
             round=question.number if question else self.saved.answered,

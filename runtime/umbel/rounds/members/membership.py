@@ -28,6 +28,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from umbel.rounds.actions import EndSession
+from umbel.rounds.members.overruns import Overruns
 from umbel.rounds.members.queues import Queues
 from umbel.rounds.members.selection import select
 
@@ -81,6 +82,7 @@ class Membership:
     patient = True  # whether an absent member is expected back with its work; devices and virtual clients are not
     timeout = 0.0  # with ``patience``: those of `RoundSettings`
     patience = 0.0
+    loading_extension = 0.0  # for a silo that stays connected while it loads
     waits_a_round = False  # whether the round wait applies
     full_round_seconds: float | None = None  # see `Absences`
 
@@ -89,6 +91,7 @@ class Membership:
         self._first_members = members or frozenset()
         self.sessions: dict[str, ConnectedMember] = {}
         self.queues = Queues()
+        self.overruns = Overruns()
         self.declared: dict[str, int] = {}
         self.left_at: dict[str, float] = {}
         self._newest: dict[str, int] = {}  # also of silos that have left, so that no older session can take over
@@ -132,6 +135,11 @@ class Membership:
     def note_result(self, silo: str) -> None:
         """A silo that has delivered a result is not in a crash loop, so its restarts count from zero again."""
         self._restarts.pop(silo, None)
+        self.queues.note_result(silo)
+
+    def is_failing(self, silo: str) -> bool:
+        """Whether the silo's client has given up, or keeps crashing, also by way of a queue."""
+        return self._has_failed(silo) or self.queues.keeps_crashing(silo)
 
     def _has_failed(self, silo: str) -> bool:
         return silo in self._gave_up or self._restarts[silo] >= MAX_RESTARTS
@@ -382,7 +390,7 @@ class Membership:
         if loading is None:
             return -math.inf
         patience = max(GONE_AFTER, self.patience if loading.tries <= MAX_RESTARTS else 0.0)
-        return min(loading.since + self.timeout, loading.left_at + patience)
+        return min(loading.since + self.timeout + self.loading_extension, loading.left_at + patience)
 
     def all_gone_at(self, silos: Iterable[str]) -> float | None:
         """Returns the time at which all ``silos`` count as gone, which may be past.

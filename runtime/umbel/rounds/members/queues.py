@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Collection, Container
 
 from umbel.rounds import events as ev
 
 QueueReport = ev.QueuedChanged | ev.RequeuingChanged | ev.ClientsCrashed
+MAX_CRASHES = 2  # of a client without a result in between, after which its way through the queue is still waited for
 
 
 class Queues:
@@ -15,7 +17,7 @@ class Queues:
 
     A silo counts as queued from the end of its allocation until it joins again. The operator's reports end when the
     client starts, so the silo gets one more timeout to load its data. A client that has crashed also goes through the
-    queue, but does not count: a job would otherwise wait for a crash loop until its deadline.
+    queue. It counts unless it keeps crashing: a job would otherwise wait for a crash loop until its deadline.
 
     Attributes:
         paused: The silos that have paused, until they join again or miss a deadline.
@@ -26,7 +28,11 @@ class Queues:
         self._in_queue: frozenset[str] = frozenset()
         self._requeuing: frozenset[str] = frozenset()
         self._queued_until: dict[str, float] = {}
-        self._crashed: set[str] = set()
+        self._crashed: set[str] = set()  # those that do not count as queued until they join again
+        self._crashes: Counter[str] = Counter()
+        self._counted: set[str] = set()  # those whose last client is among ``_crashes``
+        self._resubmitted: set[str] = set()  # those that have been reported since their last crash
+        self._with_queue: set[str] = set()  # those that have ever been reported
         self._outdated: set[str] = set()  # the silos that have paused since their report began
 
     def __bool__(self) -> bool:
@@ -46,14 +52,41 @@ class Queues:
             case ev.RequeuingChanged():
                 self._requeuing = event.silos
             case ev.ClientsCrashed():
-                self._crashed |= {silo for silo in event.silos if silo not in connected}
+                for silo in event.silos:
+                    if silo not in connected:
+                        self._count_crash(silo, loaded_at)
         reported = self._in_queue | self._requeuing
+        self._resubmitted |= reported
+        self._with_queue |= reported
         self._queued_until |= dict.fromkeys(reported - before, math.inf)
         for silo in before - reported - self._outdated:
             # A report that began during a session is kept, because that connection may be dead.
             if silo in self._queued_until or silo not in connected:
                 self._queued_until[silo] = loaded_at
         self._outdated &= reported
+
+    def _count_crash(self, silo: str, loaded_at: float) -> None:
+        """The operator repeats its report until the next client runs, which may crash before it connects."""
+        is_next_client = silo in self._resubmitted and not self._is_reported(silo)
+        if silo in self._counted and not is_next_client:
+            return
+        self._counted.add(silo)
+        self._resubmitted.discard(silo)
+        self._crashes[silo] += 1
+        if self.keeps_crashing(silo):
+            self._crashed.add(silo)
+        elif silo in self._with_queue:
+            self.expect_report(silo, loaded_at)
+
+    def keeps_crashing(self, silo: str) -> bool:
+        return self._crashes[silo] > MAX_CRASHES
+
+    def list_crash_loops(self) -> set[str]:
+        """Returns the silos whose clients keep crashing, and have not joined since."""
+        return set(filter(self.keeps_crashing, self._crashed))
+
+    def note_result(self, silo: str) -> None:
+        self._crashes.pop(silo, None)
 
     def expect_report(self, silo: str, until: float) -> None:
         """Counts a silo as queued whose client has said so itself. Its agent may take minutes to notice."""
@@ -73,6 +106,7 @@ class Queues:
     def note_join(self, silo: str) -> None:
         self._queued_until.pop(silo, None)
         self._crashed.discard(silo)
+        self._counted.discard(silo)
         self.paused.discard(silo)
 
     def is_queued(self, silo: str, now: float) -> bool:

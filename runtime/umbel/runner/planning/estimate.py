@@ -15,7 +15,7 @@ from umbel.common.contracts.failure_report import describe_end
 from umbel.common.processes.popen import running_module
 from umbel.errors import CliError
 from umbel.job import FederatedJob
-from umbel.manifest.resolve import gather_seconds
+from umbel.manifest.resolve import gather_seconds, longest_evaluation_seconds, longest_round_seconds
 from umbel.report.units import in_bytes, in_percent, in_seconds
 from umbel.runner.planning.transfer_time import round_times, transfer_times
 from umbel.server.initial_model import InitialModelError, initial_model, training_of
@@ -118,12 +118,15 @@ def estimate(job: FederatedJob, size: ModelSize | None, link: float | None = Non
     gather = in_seconds(gather_seconds(job.spec))
     yield f"    opening: immediately if {updates} silos are connected, otherwise up to {gather}"
     grace = in_seconds(rounds.grace_seconds or 0)
-    yield f"    training: at most {in_seconds(rounds.timeout_seconds)}; silos are notified {grace} before the end"
+    longest = longest_round_seconds(job.spec)
+    yield f"    training: at most {in_seconds(longest)}; silos are notified {grace} before the end"
+    if longest > rounds.timeout_seconds:
+        yield f"      after {in_seconds(rounds.timeout_seconds)}, only while a connected silo is still working"
     if evaluation.every_rounds:
         every = "every round" if evaluation.every_rounds == 1 else f"every {evaluation.every_rounds} rounds"
         if evaluation.initial:
             every = f"before round 1 and {every}"
-        yield f"    evaluation {every}: at most {in_seconds(evaluation.timeout_seconds or 0)}"
+        yield f"    evaluation {every}: at most {in_seconds(longest_evaluation_seconds(job.spec))}"
     yield f"  the whole job: {rounds.total} rounds, at most {in_seconds(job.spec.active_deadline_seconds)}"
     if needs is not None:
         yield from _resources(job, needs, link or SLOW_LINK, ranks or most_ranks(job))

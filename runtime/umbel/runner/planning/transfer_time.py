@@ -11,6 +11,7 @@ import click
 
 from umbel.fused.compiler import is_installed
 from umbel.job import FederatedJob
+from umbel.manifest.resolve import longest_round_seconds
 from umbel.report.units import in_bytes, in_seconds
 from umbel.sizing.machine import SMALL_MODEL_BYTES
 from umbel.sizing.need import GIB
@@ -49,7 +50,7 @@ def transfer_times(job: FederatedJob, needs: JobNeeds, link: float) -> Iterator[
     elif transfers.updates > transfers.usual_at_once:
         only = f"only {transfers.usual_at_once} at once, unless spec.server.uploadMemory is set"
         yield f"    the server's pod receives all updates in parallel; `umbel run` receives {only}"
-    left = job.spec.rounds.timeout_seconds - time.links - time.silo_codecs - time.silo_disk
+    left = longest_round_seconds(job.spec) - time.links - time.silo_codecs - time.silo_disk
     if left > 0:
         yield f"    {in_seconds(left)} of the round are left for training"
         if transfers.first_extra:

@@ -25,6 +25,7 @@ from umbel.common.contracts.protocol_features import (
     LEAVING,
     MODEL_DIFFERENCES,
     PAUSING,
+    PAUSING_IF_STALLED,
     ZSTD,
 )
 from umbel.job import FederatedJob
@@ -47,6 +48,8 @@ from umbel.tensors import codecs
 from umbel.tensors.layout import Layout
 from umbel.wire import failures, zstd
 from umbel.wire import umbel_pb2 as pb
+
+PAUSES = (PAUSING, PAUSING_IF_STALLED)
 
 
 class TrainingSession(MemberSession):
@@ -79,7 +82,7 @@ class TrainingSession(MemberSession):
         self._features: tuple[str, ...] = ()
 
     def _note_features(self, hello: pb.Hello) -> None:
-        optional = (ENCODED_MODELS, codecs.INT8_TENSORS, CENSUS, COMPARES_CODE, FREE_REPEATS, LEAVING, PAUSING)
+        optional = (ENCODED_MODELS, codecs.INT8_TENSORS, CENSUS, COMPARES_CODE, FREE_REPEATS, LEAVING, *PAUSES)
         self._features = tuple(feature for feature in optional if feature in hello.features)
 
     def _check_hello(self, hello: pb.Hello) -> str | None:
@@ -156,8 +159,8 @@ class TrainingSession(MemberSession):
         # Under secure aggregation, a silo's work for a sum goes on after its update.
         if LEAVING in self._features and not (self._job.spec.pool or self._job.spec.privacy.secure_aggregation):
             message.welcome.features.append(LEAVING)
-        if PAUSING in self._features and self._sessions.waker.has_announced and self._driver.engine.allows_pauses:
-            message.welcome.features.append(PAUSING)
+        if self._sessions.waker.has_announced and self._driver.engine.allows_pauses:
+            message.welcome.features.extend(feature for feature in PAUSES if feature in self._features)
         if COMPARES_CODE in self._features and self._job.spec.pool:
             message.welcome.code.update(self._sessions.main_digests)
         elif COMPARES_CODE in self._features:
@@ -174,7 +177,7 @@ class TrainingSession(MemberSession):
         return channel
 
     def _seconds_to_declare(self) -> float:
-        timeout = self._driver.engine.timeout
+        timeout = self._driver.engine.loading_seconds
         return preflights.longest_seconds(timeout) if self._driver.preflights.due() else max(DECLARE_SECONDS, timeout)
 
     def _gave_up(self, failure: Failure) -> None:
@@ -227,7 +230,7 @@ class TrainingSession(MemberSession):
                 channel.send(pb.ServerMessage(leaving=pb.Leaving()))
             case "pause":
                 if self._sessions.waker.is_present:
-                    self._driver.feed(ev.PauseAsked(channel.silo, channel.number))
+                    self._driver.feed(ev.PauseAsked(channel.silo, channel.number, message.pause.if_stalled))
             case "sum":
                 return None if self._driver.take_step(channel.silo, message.sum) else "PROTOCOL_ERROR"
             case _:

@@ -89,7 +89,7 @@ class QuestionDriver:
         self._farewell = farewell
         self._sessions.finish(lambda silo: farewell, has_model=False)
 
-    def join(self, channel: Channel) -> None:
+    def join(self, channel: Channel, *, reconnected: bool = False) -> None:
         if not self.engine.is_member(channel.silo):
             channel.end(messages.refused("NOT_A_MEMBER"))
             return
@@ -97,7 +97,7 @@ class QuestionDriver:
         if older is not None:
             older.end(messages.refused("REPLACED"))
         self._channels[channel.silo] = channel
-        self.engine.joined(channel.silo)
+        self.engine.joined(channel.silo, reconnected=reconnected)
         secure = self._open_sum()
         if secure is not None:
             secure.resend_steps(channel.silo)

@@ -65,7 +65,7 @@ class QuestionSession(MemberSession):
 
     def _join(self, channel: Channel, declare: pb.Declare) -> None:
         self._traffic.joins["accepted"] += 1
-        self._driver.join(channel)
+        self._driver.join(channel, reconnected=declare.reconnected)
 
     def _handle(self, channel: Channel, message: pb.ClientMessage) -> str | None:
         match message.WhichOneof("kind"):

@@ -19,7 +19,7 @@ from umbel.aggregation.departures import explain_once
 from umbel.common.contracts import job_states
 from umbel.core.round_record import RoundRecord
 from umbel.job import FederatedJob
-from umbel.rounds.reasons import RELEASING, UNMASKING, WAITING_FOR_QUEUED_SILOS
+from umbel.rounds.reasons import RELEASING, UNMASKING, WAITING_FOR_ABSENT_SILOS, WAITING_FOR_QUEUED_SILOS
 from umbel.rounds.view import View
 from umbel.server.code_check import warn_of_other_code
 from umbel.server.released_rounds import ReleasedRounds, without_silos
@@ -317,7 +317,8 @@ class Publication:
         self._metrics.set("fl_silos_paused", view.paused)
         self._metrics.set("fl_round_waiting_for_queued_silos", float(waits_for_queue))
         self._metrics.set("fl_job_round_timeout_seconds", view.timeout + view.evaluation_timeout * self._evaluates)
-        deadline = self._step.update_deadline(view, time.time()) if view.phase in OPEN and not waits_for_queue else 0.0
+        is_held = waits_for_queue or view.reason == WAITING_FOR_ABSENT_SILOS
+        deadline = self._step.update_deadline(view, time.time()) if view.phase in OPEN and not is_held else 0.0
         self._metrics.set("fl_round_deadline_timestamp_seconds", deadline)
         # The engine counts before the round is released, and all numbers of a round have to appear at once.
         if view.phase not in UNRELEASED:

@@ -20,6 +20,7 @@ from typing import Any
 from umbel.common import files
 from umbel.common.contracts import failure_codes, job_states, silo_rows
 from umbel.common.contracts.failure_report import Failure
+from umbel.common.contracts.silo_causes import CRASH_LOOP
 from umbel.common.contracts.silo_rows import SiloRow
 from umbel.job import FederatedJob
 from umbel.manifest.preparation import asks
@@ -82,10 +83,12 @@ class SiloTable:
 
     Attributes:
         list_paused_without_work: Returns the silos to show as Paused. The operator wakes all other paused silos.
+        list_crash_loops: Returns the absent silos whose clients keep crashing. Their agents may call them queued.
     """
 
     def __init__(self, job: FederatedJob | None = None, saved: Mapping[str, Any] | None = None) -> None:
         self.list_paused_without_work: Callable[[], Collection[str]] = frozenset
+        self.list_crash_loops: Callable[[], Collection[str]] = frozenset
         self._listed = [] if job is None or job.spec.pool else [silo.name for silo in job.spec.silos]
         self._takes_exceptions = job is not None and job.spec.privacy.differential_privacy is None
         self._test_silos = frozenset() if job is None else job.spec.test_silos
@@ -227,13 +230,18 @@ class SiloTable:
         names = [*self._listed, *sorted((self._joined | self._gave_up.keys()).difference(self._listed))]
         if phase not in job_states.ENDED:
             paused = self.list_paused_without_work()
-            return [self._live_row(name, is_paused=name in paused) for name in names]
+            return self._with_crash_loops([self._live_row(name, is_paused=name in paused) for name in names])
         if self._final is None:
             self._final = [self._final_row(name, job_failed=phase == job_states.FAILED) for name in names]
+            self._final = self._with_crash_loops(self._final)
             is_before_round_1 = reason in failure_codes.CODES and self.attendance.every is None
             if reason in AT_ONCE or is_before_round_1:  # there was no round to miss
                 self._final = [replace(row, rounds="") for row in self._final]
         return self._final
+
+    def _with_crash_loops(self, rows: list[SiloRow]) -> list[SiloRow]:
+        crashing = self.list_crash_loops()
+        return [replace(row, reason=CRASH_LOOP) if row.name in crashing else row for row in rows]
 
     def _live_row(self, silo: str, *, is_paused: bool) -> SiloRow:
         if silo in self._sessions:

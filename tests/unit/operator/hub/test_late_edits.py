@@ -137,6 +137,7 @@ def test_an_edit_that_ends_the_job_has_had_its_effect() -> None:
 def test_a_default_that_a_new_release_has_changed_is_no_edit(monkeypatch: pytest.MonkeyPatch) -> None:
     world = ended()
     monkeypatch.setattr("umbel.manifest.resolve.EVALUATION_SECONDS", 12_345)
+    monkeypatch.setattr("umbel.manifest.resolve.may_extend", lambda spec: False)
     world.settle()
     assert "12345" in world.one("ConfigMap")["data"]["job.json"]
     assert not world.has("SpecAccepted")

@@ -185,3 +185,27 @@ def test_an_outdated_report_does_not_name_a_silo_that_has_the_final_model() -> N
     report(world, SILOS[0], "Finished")
     assert not world.has("FinalModelMissed")
     assert "reason" not in world.status["silos"]["rows"][0]
+
+
+def test_the_row_of_a_crash_loop_does_not_say_queued() -> None:
+    world = on_slurm()
+    rows = server_rows(absent=SILOS[:1])
+    rows[0]["reason"] = "CrashLoopBackOff"
+    world.serve(rounds=1, silos=rows)
+    report(world, SILOS[0], "Queued")
+    assert world.status["silos"]["rows"][0] == {"name": SILOS[0], "state": "Disconnected", "reason": "CrashLoopBackOff"}
+
+
+@pytest.mark.parametrize(("reason", "shown"), [("Extended", "Training"), ("WaitingForAbsentSilos", "WaitingForSilos")])
+def test_the_status_says_why_an_evaluation_stays_open(reason: str, shown: str) -> None:
+    world = on_slurm()
+    world.serve("Evaluating", rounds=1, reason=reason, message="the server's words", silos=server_rows())
+    world.settle()
+    assert world.said("Progressing") == ("True", shown)
+    assert world.condition("Progressing")["message"].startswith("the server's words")
+
+
+def test_the_hub_can_wake_every_client_on_slurm() -> None:
+    world = on_slurm()
+    world.settle()
+    assert client_of(world, SILOS[0])["spec"]["pausing"] == {"wake": ""}
