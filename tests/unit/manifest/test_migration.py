@@ -9,11 +9,12 @@ from typing import Any
 
 import pytest
 from unit.manifest.manifests import MANIFEST
+from unit.operator.hub.world import started
 
 from umbel.algorithms import strategy_of, with_forces
 from umbel.algorithms.momentum import FedAvgM
 from umbel.job import Fault, FederatedJob, JobError, Spec, load, parse, resolve
-from umbel.manifest.changes import changed_since, state_settings
+from umbel.manifest.changes import EDIT_BOUNDS, changed_since, state_settings
 from umbel.manifest.checks import consistency
 from umbel.manifest.checks.defaults import describe_changed_defaults
 from umbel.manifest.migration import is_new, migrate
@@ -121,6 +122,16 @@ def test_unset_fields_reach_the_server_unset() -> None:
     assert is_new(at_server)
     spec = at_server.spec
     assert (spec.rounds.has_total, spec.rounds.has_timeout, spec.is_set("preflight")) == (False, False, False)
+
+
+def test_the_hub_tells_a_running_server_when_a_field_is_no_longer_set() -> None:
+    world = started(rounds={"total": 3, "timeoutSeconds": 600})
+    world.serve(editable=sorted(EDIT_BOUNDS))
+    world.change(rounds={"total": 3})
+    world.settle()
+    assert world.instructions is not None
+    assert world.instructions.timeouts.items() >= {"hasTotal": 1, "hasTimeout": 0, "timeoutSeconds": 600}.items()
+    assert "timeoutSeconds" not in json.loads(world.one("ConfigMap")["data"]["job.json"])["spec"]["rounds"]
 
 
 def test_an_edit_sets_and_unsets_a_field_also_across_a_restart() -> None:

@@ -35,6 +35,7 @@ from umbel_operator.cli.results.model import RELEASE_SECONDS, readable
 from umbel_operator.conditions import MESSAGE_CHARACTERS, find
 from umbel_operator.hub import reasons
 from umbel_operator.hub.planning.deleted_job import find_output_error
+from umbel_operator.hub.planning.status_writes import defaults_of
 from umbel_operator.kube import CONFIG_MAP, Kube, Object
 
 NEVER_STARTED = (reasons.INVALID_SPEC, reasons.NAME_TAKEN, reasons.DEADLINE_EXCEEDED)  # unless a round says otherwise
@@ -51,6 +52,7 @@ T = TypeVar("T")
 def tie_to_job(run: RunDirectory, job: Object, kube: Kube, kubeconfig: Path | None) -> None:
     """Notes in the directory whose results it is for, and how that job is found again."""
     run.facts.uid = names.job_uid(job)
+    run.facts.defaults = defaults_of(job)
     run.facts.versions = {}  # those of this machine have no part in the result
     run.save()
     meta = job["metadata"]

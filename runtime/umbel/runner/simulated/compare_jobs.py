@@ -16,7 +16,8 @@ from umbel.errors import CliError
 from umbel.job import FederatedJob, JobError
 from umbel.manifest.checks.consistency import released
 from umbel.manifest.errors import Fault, nearest
-from umbel.manifest.read import document, parse
+from umbel.manifest.migration import migrate
+from umbel.manifest.read import defaults_of, document, parse
 from umbel.manifest.yaml_io import Dumper, Loader
 from umbel.report.comparison import Target
 from umbel.runner.simulated.sweep import Point, label, swept_manifest, swept_settings
@@ -105,7 +106,7 @@ def _read(
         beside = read(folder) if source.text is None else {}
         for point in points:
             manifest = swept_manifest(written, point)
-            job = parse(manifest)
+            job = migrate(parse(manifest), defaults_of(path))  # as the folders of its runs will record
             plans = [prepare(job, beside, swept_settings(beside, given, point), option) for given in each]
             text = yaml.dump(manifest, Dumper=Dumper, sort_keys=False).encode() if point else source.text
             variants.append(PreparedJob(path, text or path.read_bytes(), job, plans, point))
