@@ -90,8 +90,8 @@ def test_published_names_keep_their_values_through_a_restart(tmp_path: Path, pri
     ("before", "spec", "reason"),
     [
         ("script.exchange()", {}, "the closing round has sent unchanged weights"),
-        ("script.exchange()", {"rounds": 2}, "the job has not asked this silo"),
-        ("script.exchange(); model['w'] += 1", {}, "the weights have changed since"),
+        ("script.exchange()", {"rounds": 2}, "the closing round has sent unchanged weights"),
+        ("script.exchange(); model['w'] += 1", {}, "the weights are not those that"),
         ("script.exchange(); script.report(10 * n, loss=n / 2)", {}, "the closing round's model was already evaluated"),
         ("model['w'] += 1; script.exchange()", {"privacy": {"minExamples": 10}}, "the job has withheld"),
     ],
@@ -110,11 +110,11 @@ def test_a_repeated_validation_gives_the_published_value(tmp_path: Path) -> None
 
 @pytest.mark.parametrize("command", [pytest.param("simulate", marks=pytest.mark.essential), "run"])
 def test_a_report_without_a_closing_round_is_a_warning(tmp_path: Path, command: str) -> None:
-    study = make_study(tmp_path, "returned = script.report(30, loss=49)")
+    study = make_study(tmp_path, "model['w'] += n; returned = script.report(30, loss=49)")
     run = getattr(study, command)("train.py", "{data}")
     assert (run.outcome, run.model["w"].item()) == ("Complete", pytest.approx(2))
     assert np.isnan(read_returned(run)["loss"])
-    assert "call `script.exchange()` before that `report`" in " ".join(run.warnings)
+    assert "call `script.exchange()` after the change and before that `report`" in " ".join(run.warnings)
 
 
 def read_closing(run: umbel.Run) -> dict[str, Any]:
@@ -177,7 +177,7 @@ def test_a_report_after_a_break_is_a_warning_while_the_iterator_lives(tmp_path: 
     run = study.simulate("train.py", "{data}")
     assert (run.outcome, run.model["w"].item()) == ("Complete", pytest.approx(1))
     assert np.isnan(read_returned(run)["loss"])
-    assert "call `script.exchange()` before that `report`" in " ".join(run.warnings)
+    assert "call `script.exchange()` after the change and before that `report`" in " ".join(run.warnings)
 
 
 WITH_TEST_SILO = ["silo-1", {"name": "silo-2", "dataset": "silo-2", "role": "Evaluate"}, "silo-3"]

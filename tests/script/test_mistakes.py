@@ -92,7 +92,7 @@ for epoch in script.rounds(range(4), model, examples=1, every=2):
     assert not script.exchange()
     script.report(1, loss=1.0)
 """)
-    with pytest.raises(Unsuitable, match=r"line \d+, in <module>: `report` is called inside a round"):
+    with pytest.raises(Unsuitable, match=r"line \d+, in <module>: `report` comes before the round's `exchange`"):
         silo.train()
 
 
@@ -121,14 +121,14 @@ script.exchange()
 """)
     first, second = call_of(silo.train(rounds=4)).report, call_of(silo.train(rounds=4)).report
     assert (first.closing, second.closing, silo.model["w"].tolist()) == (False, True, [7])
-    assert "needs 5 rounds with its closing round unless it stops early" in first.remarks[0].text
+    assert not first.remarks, "the closing round needs no room in rounds.total"
 
 
 def test_the_end_of_a_job_lets_a_script_with_a_closing_round_finish(silo_with: Any) -> None:
-    silo = silo_with(CLOSING.format(epochs=3, last=7))
+    silo = silo_with(CLOSING.format(epochs=3, last=7) + 'open("has ended", "w").close()')
     silo.train()
-    silo.client.finished({"w": np.ones(1)}, context := silo.context(strategy=""))
-    assert "has ended before its closing round" in call_of(context).report.remarks[-1].text
+    silo.client.finished({"w": np.ones(1)}, silo.context(strategy=""))
+    assert list(silo.folder.rglob("has ended"))
 
 
 def test_half_precision_in_a_wider_job_gets_a_notice(silo_with: Any) -> None:
@@ -192,24 +192,13 @@ for epoch in script.rounds(range(2), model, examples=100):
     assert "a library's warning" not in said
 
 
-@pytest.mark.parametrize(("kept", "is_told"), [("{'best': 9.0}", False), ("{'ema': model['w'].copy()}", True)])
-def test_other_initial_weights_matter_only_for_a_kept_copy(tmp_path: Path, capfd, kept: str, is_told: bool) -> None:
-    body = f"""
-model["w"] += number + 1
-for epoch in script.rounds(range(1), model, examples=100, keep=[{kept}]):
-    model["w"] += 1
-"""
-    assert simulate(tmp_path, body).outcome == "Complete"
-    assert ("initial weights are not the job's" in " ".join("".join(capfd.readouterr()).split())) == is_told
-
-
 @pytest.mark.parametrize(
     ("epochs", "last", "quorum", "expected", "committed"),
     [
         ("3", "number + 1", 3, 2, 4),  # the third silo's weights are unchanged
         ("2 + (number == 2)", "100", 1, 100, 3),  # one lags, and is a quorum by itself
         ("2 + (number > 0)", "100", 2, 100, 4),
-        ("2 + (number == 2)", "100", 3, 2, 2),
+        ("2 + (number == 2)", "100", 3, 100, 3),  # the job has no round for the one that lags, which then closes too
     ],
 )
 def test_a_closing_round_averages_only_weights_from_after_the_loop(
@@ -218,7 +207,7 @@ def test_a_closing_round_averages_only_weights_from_after_the_loop(
     run = simulate(tmp_path, CLOSING.format(epochs=epochs, last=last), rounds={"quorum": quorum})
     assert (run.outcome, run.reason) == ("Complete", "ScriptsEnded" if epochs == "3" else "SomeScriptsEnded")
     assert (run.model["w"].item(), outcomes(run).count("Committed")) == (pytest.approx(expected), committed)
-    assert ("the closing round was left out" in " ".join("".join(capsys.readouterr()).split())) == (committed == 2)
+    assert "the closing round was left out" not in " ".join("".join(capsys.readouterr()).split())
 
 
 def test_a_lagging_silo_stays_out_of_a_masked_closing_round(tmp_path: Path) -> None:

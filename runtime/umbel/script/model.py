@@ -32,7 +32,7 @@ class ScriptModel:
         task = self._client.task
         arrays: Named = self._client.fetch(MODEL)
         if task.kind == "train" and task.round == 1 and not (self.was_loaded() or task.starts_from_file):
-            self.weights.set(self.replaced.compare(arrays))
+            self.weights.set(self.replaced.compare(arrays, task.local_parameters))
             self.replaced.note_loaded()
         else:
             self.weights.set(arrays)

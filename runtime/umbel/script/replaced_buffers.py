@@ -6,7 +6,7 @@ But one that the training leaves alone would keep the sample's values for good.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import numpy as np
@@ -14,6 +14,7 @@ import numpy as np
 from umbel.common.contracts import failure_codes
 from umbel.script.weights import Named, Weights
 from umbel.sdk.api import WrongResult
+from umbel.tensors.layout import matches
 
 TOLERANCE = 1e-4  # relative; constants such as a table of sines differ slightly between machines
 BLOCK = 1 << 16  # values that are compared at once
@@ -29,14 +30,15 @@ class ReplacedTensors:
         self._others: list[str] = []  # frozen parameters, or the arrays of a dict
         self._digests: dict[str, bytes] = {}
 
-    def compare(self, arrays: Named) -> Named:
+    def compare(self, arrays: Named, local_parameters: Sequence[str]) -> Named:
         """Yields the arrays of the initial model, and compares each just before it is overwritten."""
         weights = self._weights
         buffers = weights.find_plain_buffers()
         others = weights.find_possible_constants()
         for name, received in arrays:
             is_compared = name in buffers or (others and name not in weights.description.buffers)
-            if is_compared and name not in weights.own_names and _differ(dict(weights.get([name]))[name], received):
+            is_own = name in weights.own_names or matches(name, local_parameters)
+            if is_compared and not is_own and _differ(dict(weights.get([name]))[name], received):
                 if name in buffers:
                     self._buffers.append(name)
                 elif name in others:

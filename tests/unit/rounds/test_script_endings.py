@@ -31,3 +31,12 @@ def test_a_closing_round_that_did_not_happen_is_explained(best_round: int, expla
             play.tell(ev.Declined(silo, ending.round, ending.attempt, evaluation=False, reason=DONE))
     assert play.phase == "Complete"
     assert explanation in play.engine.view(play.now).message
+
+
+def test_a_closing_round_needs_no_room_in_the_total() -> None:
+    play = Play(job(app={"script": "train.py"}, rounds={"total": 1}))
+    play.join_all()
+    play.whole_round(loss=1.0)
+    for silo in ("s0", "s1", "s2", "s3"):
+        play.tell(replace(make_full_update(silo, round=2), closing=True, best_round=1))
+    assert last(play.done, do.Commit).round == 2

@@ -9,6 +9,8 @@ import numpy as np
 import pytest
 
 import umbel
+from umbel.job import resolve
+from umbel.manifest.changes import state_settings
 from umbel.rounds.early_stopping import EarlyStopping
 from umbel.rounds.saved_state import SavedState
 from umbel.server.storage import earlier_job
@@ -39,3 +41,19 @@ def test_only_an_intact_best_model_is_taken_over(
     earlier_job.take_over(umbel.Job("client:app").manifest, layout, earlier.load(), tmp_path / "earlier", own)
     assert own.load().state["board"]["best"] == (best if content == b"best" else {})
     assert ("the best model is corrupt" in capsys.readouterr().err) == (content != b"best")
+
+
+def test_a_script_continues_from_before_its_closing_round(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    job = resolve(umbel.Job(script="train.py").manifest)
+    layout = Layout.of({"w": np.zeros(1)}, ())
+    earlier, own = (CheckpointStore(tmp_path / name / "checkpoints", name, 1) for name in ("earlier", "own"))
+    for saved in (SavedState(committed=3, closing_asked=True), SavedState(4, closing_asked=True, closing_round=4)):
+        earlier.save(
+            saved.committed, layout.empty(), layout, {}, {"engine": saved.to_json(), "settings": state_settings(job)}
+        )
+    (tmp_path / "earlier/history.jsonl").write_text('{"round":3}\n{"round":4,"closing":"Changed"}\n')
+    monkeypatch.setenv("UMBEL_EARLIER_STATE", str(tmp_path / "earlier"))
+    monkeypatch.setenv("UMBEL_EARLIER_JOB", "earlier")
+    earlier_job.take_over(job, layout, *earlier_job.last_checkpoint(job), own)
+    assert SavedState.from_json(own.load().state["engine"]) == SavedState(committed=3, inherited=3)
+    assert (tmp_path / "own/history.jsonl").read_text() == '{"round":3}\n'
