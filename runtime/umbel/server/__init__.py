@@ -2,7 +2,7 @@
 
 Start with `job_server`. The layers are listed from the top, and none imports from a higher layer.
 
-1. The process, from its options to its exit code: `app`, and `hardening` for its limits.
+1. The process, from its options to its exit code: `app`, `job_file`, and `hardening` for its limits.
 2. Main loops, which connect the components: `job_server` for training, `programs` for a program.
 3. Request handling: `handlers` for clients; `ports`, `endpoints` and `operator_control` for the operator.
 4. The engine's host: `engine_driver` executes its actions; `starting_state`, `state_saver` and `model_records`.

@@ -9,10 +9,9 @@ from collections.abc import Iterator
 
 from umbel.manifest import strategies
 from umbel.manifest.fields.job import FederatedJob
+from umbel.manifest.fields.rounds import MEANS
 from umbel.manifest.migration import is_new
 from umbel.manifest.traits import Trait
-
-KNOWN_MEANS = ("loss", "accuracy", "mae", "mse")
 
 
 def describe_defaults(job: FederatedJob) -> Iterator[str]:
@@ -50,7 +49,7 @@ def describe_changed_defaults(job: FederatedJob) -> Iterator[str]:
         if step.glm and step.glm.weights and step.glm.robust is None:
             yield f"spec.analysis.steps[{number}].glm.robust: a weighted model now has robust standard errors"
     for number, metric in enumerate(spec.metrics):
-        if metric.name not in KNOWN_MEANS and not metric.is_set("mean"):
+        if metric.name not in MEANS and not metric.is_set("mean"):
             yield (
                 f"spec.metrics[{number}].mean: a plain number for {metric.name} now fails the job; report it with "
                 "umbel.metrics, or set mean: true if it is a mean over examples"
