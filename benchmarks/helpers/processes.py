@@ -32,6 +32,7 @@ spec:
     config: {{megabytes: {megabytes}, tensors: {tensors}, noise: {noise}, gradients: {gradients}}}
   rounds: {{total: {rounds}, timeoutSeconds: {timeout}, overSelection: 1}}
   evaluation: {{everyRounds: 0}}
+  preflight: false
   privacy: {{minCohort: {cohort}, allowSmallCohort: true{masks}}}
   compression: {{updates: {compression}, model: {compression}}}
   strategy: {strategy}

@@ -40,6 +40,7 @@ PATIENCE = 180.0
 # A job that keeps running while a test disturbs its silos. It uses little CPU.
 ENDLESS: dict[str, Any] = {
     "app": {"client": "troubled:app"},
+    "preflight": False,
     "rounds": {"total": 100_000, "timeoutSeconds": 300},
     "evaluation": {"everyRounds": 0},
 }

@@ -58,7 +58,7 @@ def test_a_job_waits_for_an_approval_and_shows_where_that_silos_code_failed(
     careful = {"policy": {"approval": "Manual", "images": ["registry.local/*"], "shareExceptions": True}}
     with (
         federation.sites({"silo-4": careful}),
-        federation.job("patient", app=app, rounds={"total": 5, "gatherSeconds": 300}) as job,
+        federation.job("patient", app=app, rounds={"total": 5, "quorum": 3, "gatherSeconds": 300}) as job,
     ):
         job.until(lambda j: j.condition("ServerReady").get("reason") == "WaitingForApproval", "its server is gone")
         assert "waits for the approval of silo-4" in said(author, "status", "patient")

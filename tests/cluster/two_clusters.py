@@ -191,6 +191,8 @@ class Federation:
         spec["app"]["image"] = IMAGE
         spec["silos"] = spec["silos"][:4]
         spec["server"] = {"expose": {"type": "NodePort"}, "checkpoint": {"size": "100Mi"}}
+        if changes.get("app", {}).get("client") == "troubled:app":  # its troubles are meant for the rounds
+            spec["preflight"] = False
         for path, value in changes.items():
             where = spec
             *parents, last = path.split("__")

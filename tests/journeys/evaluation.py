@@ -28,6 +28,7 @@ def make_manifest(code: str, silos: Sequence[str], level: str = "Everyone") -> O
     spec = {
         "app": dict(APPS[code]),
         "rounds": {"total": 0},
+        "preflight": False,  # some tests stage a failure in the evaluation itself
         "privacy": {"secureAggregation": level},
         "metrics": [{"name": "auc"}, {"name": "error"}],
         "results": {"subgroups": {"ward": ["left", "right"]}},

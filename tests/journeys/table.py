@@ -198,6 +198,7 @@ class Journey(NamedTuple):
         """
         spec = self._spec(silos, ROUNDS)
         spec["app"].pop("keepFiles", None)
+        spec.pop("preflight", None)
         if not self.lacks_a_silo:
             spec["rounds"] = {name: value for name, value in spec["rounds"].items() if name == "total"}
         if self.event == "slow-validation":
@@ -242,6 +243,8 @@ class Journey(NamedTuple):
 
     def _add_event(self, spec: Object) -> None:
         rounds = spec["rounds"]
+        if self.event != "none":  # the preflight would meet what is staged for round 1
+            spec["preflight"] = False
         if self.event == "deadline":
             seconds = 10 if self.code == "analysis" else 3  # the program's own imports count too
             rounds |= {"timeoutSeconds": seconds, "maxConsecutiveAbandoned": 50}
@@ -253,6 +256,8 @@ class Journey(NamedTuple):
             rounds["gatherSeconds"] = 0
         if self.event == "slow-validation":
             spec["evaluation"] = {"timeoutSeconds": 3}
+        if self.event == "fails":  # with a quorum, a job goes on without a failing silo
+            rounds["quorum"] = 3
         # After the last two events, a round has every silo although its quorum does not need them all.
         if self.event not in ("none", "late", "outage", "slow-validation") and not self.lacks_a_silo:
             rounds["quorum"] = sum("role" not in silo for silo in spec["silos"])

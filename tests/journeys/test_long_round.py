@@ -51,6 +51,7 @@ def deadline(hub: ApprovingHub) -> float:
 def manifest() -> Object:
     spec = {
         "app": {"client": "slow_client:app"},
+        "preflight": False,
         "rounds": {"total": ROUNDS, "timeoutSeconds": FIRST_TIMEOUT},
         "silos": [{"name": silo, "dataset": silo} for silo in SILOS],
     }

@@ -26,6 +26,7 @@ SECTIONS = {
     "evaluation": {"everyRounds": 0},
     "silos": [{"name": silo, "dataset": "scans"} for silo in (*QUICK, CLINIC)],
     "approvalWaitSeconds": 0,
+    "preflight": False,
 }
 
 

@@ -42,6 +42,7 @@ def manifest(silos: Sequence[str] = ("silo-1", "silo-2", "silo-3"), **spec: Any)
     sections: dict[str, Any] = {
         "app": {"client": "controlled:app", "config": {"size": 64}},
         "seed": 7,
+        "preflight": False,  # it would follow the orders that a test gives for round 1
         "rounds": {"total": 3, "timeoutSeconds": 120},
         "metrics": [{"name": "draw", "min": 0, "max": 1, "mean": True}],
         "silos": silo_entries(silos, "data-of-{silo}"),

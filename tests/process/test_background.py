@@ -22,6 +22,7 @@ kind: FederatedJob
 metadata: {name: background}
 spec:
   app: {script: train.py}
+  preflight: false
   privacy: {minCohort: 1, allowSmallCohort: true}
   silos: [{name: a, dataset: a}]
 """

@@ -62,6 +62,7 @@ def test_late_work_counts_in_the_round_in_which_it_arrives(tmp_path: Path, trans
         "app": {"client": "client:app"},
         "rounds": {"total": 4, "mode": "Buffered", "updates": 3, "quorum": 3, "timeoutSeconds": 60},
         "server": {"transports": [transport]},
+        "preflight": False,
         "silos": [{"name": name, "dataset": "d"} for name in ("a", "b", "c", "slow")],
     }
     run = trained(tmp_path, spec)

@@ -30,6 +30,7 @@ def job(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     spec = {
         "app": {"script": "validate.py", "args": ["{data}"], "sample": "sample"},
         "rounds": {"total": 0},
+        "preflight": False,
         "privacy": {"secureAggregation": "Everyone"},
         "metrics": [{"name": "m"}],
         "results": {"subgroups": {"g": ["x", "y"]}},

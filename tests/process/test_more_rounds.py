@@ -93,7 +93,9 @@ def test_a_run_that_has_reached_its_deadline_resumes_once_that_is_raised(tmp_pat
     (tmp_path / "client.py").write_text("import os, time" + CLIENT.replace("calls = ", waits))
     privacy = {"minCohort": 1, "allowSmallCohort": True}
     config = {"go": str(tmp_path / "go")}
-    job = umbel.Job("client:app", rounds=2, silos=1, config=config, privacy=privacy, activeDeadlineSeconds=1)
+    job = umbel.Job(
+        "client:app", rounds=2, silos=1, config=config, privacy=privacy, activeDeadlineSeconds=1, preflight=False
+    )
     (tmp_path / "job.yaml").write_text(job.yaml())
     assert "Failed: DeadlineExceeded" in run("job.yaml", "--out", "run").stderr
     (tmp_path / "go").touch()

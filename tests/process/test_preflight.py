@@ -1,4 +1,4 @@
-"""Whole runs with spec.preflight: a failure ends the job before round 1, and a success changes nothing."""
+"""Whole runs with the default preflight: a failure ends the job before round 1, and a success changes nothing."""
 
 from __future__ import annotations
 
@@ -52,7 +52,6 @@ def job(folder: Path, config: dict[str, str], silos: int = 3, **spec: object) ->
     config = {"trace": str(folder / "trace"), "broken": "", "no test data": "", **config}
     spec |= {
         "app": {"client": "client:app", "config": config},
-        "preflight": True,
         "model": {"localParameters": ["own"]},
         "silos": [{"name": f"silo-{n}", "dataset": "d"} for n in range(1, silos + 1)],
         "rounds": {"total": 1, "quorum": 3},
@@ -86,4 +85,4 @@ def test_the_job_fails_before_round_1_and_names_every_failure(silos: int, tmp_pa
         None,
     ]
     assert "4711" not in stored
-    assert "40" not in (tmp_path / "trace").read_text()
+    assert not run.history

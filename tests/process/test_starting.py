@@ -48,6 +48,7 @@ def test_the_first_round_invites_a_silo_that_comes_after_it_could_have_opened(tm
         rounds={"total": 1, "updates": 1, "overSelection": 3},
         privacy={"minCohort": 1, "allowSmallCohort": True},
         evaluation={"everyRounds": 0},
+        preflight=False,
     )
     (tmp_path / "starting_client.py").write_text(CLIENT)
     (tmp_path / "job.yaml").write_text(job.yaml())

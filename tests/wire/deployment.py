@@ -71,6 +71,7 @@ def manifest(silos: Sequence[str], **spec: Any) -> dict[str, Any]:
         },
         "evaluation": {"everyRounds": 0},
         "limits": {"maxAbs": 100},
+        "preflight": False,
         "silos": silo_entries(silos, "none"),
         **spec,
     }

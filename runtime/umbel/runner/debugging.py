@@ -26,6 +26,7 @@ def without_time_limits(job: FederatedJob) -> FederatedJob:
         ),
         "evaluation": spec.evaluation.model_copy(update={"timeout_seconds": ROUND_SECONDS}),
         "active_deadline_seconds": JOB_SECONDS,
+        "preflight": False,  # it would end a call that waits at a breakpoint
     }
     if spec.app.program:
         del update["evaluation"]

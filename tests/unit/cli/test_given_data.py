@@ -89,7 +89,7 @@ def test_an_integer_among_the_arguments_needs_no_quotes() -> None:
         ('"{lr}"', "007", "007 would not reach the script as it is"),
         ('"{lr}"', "1.0", "put it in quotes"),
         ("script: train.py", "client: train.py", "write script: train.py"),
-        ("  preflight: true", "  strategy: FedAdam", "write strategy: {name: FedAdam}"),
+        ("  silos:", "  strategy: FedAdam\n  silos:", "write strategy: {name: FedAdam}"),
         ("  rounds:", "  rounds: 2\n  limits:", "write rounds: {total: 2}"),
         ("sample.csv", "gone.csv", "save a few public or synthetic rows there"),
     ],

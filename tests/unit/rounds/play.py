@@ -31,6 +31,7 @@ def job(silos: int = 4, **spec: Any) -> FederatedJob:
         "app": {"client": "demo.client:app"},
         "rounds": {"total": 2, "timeoutSeconds": 100, "quorum": 3, **spec.pop("rounds", {})},
         "silos": silo_entries((f"s{i}" for i in range(silos)), "d"),
+        "preflight": False,
         **spec,
     }
     manifest = job_manifest("demo", base)

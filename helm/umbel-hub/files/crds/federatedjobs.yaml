@@ -2810,7 +2810,7 @@ spec:
               preflight:
                 description: 'Before round 1, each silo loads its data, and tries a few steps and an evaluation.
                   If that fails in a silo, the job fails at once. It has no effect on a simulation, an
-                  analysis, a program, a pool, or a job that continues another one. Default: false.'
+                  analysis, a program, a pool, or a job that continues another one. Default: true.'
                 type: boolean
               rounds:
                 description: The rounds of the job.

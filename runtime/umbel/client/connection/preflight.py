@@ -4,7 +4,8 @@ The trial must not change the job's result. So it runs in a process of its own, 
 that are deleted afterward, and its update and metrics are never sent.
 
 Only a failure of the user's code fails it. A call that takes long is ended and counts as passed, because a slow silo is
-no broken one.
+no broken one. Some code fails only because the trial is brief: its training is stopped early, and it evaluates the
+untrained model. So a failure counts only if a second, more realistic trial has it too.
 """
 
 from __future__ import annotations
@@ -14,7 +15,6 @@ import logging
 import shutil
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
-from pathlib import Path
 
 from umbel.client.channel.process import CodeFault
 from umbel.client.channel.requests import TRIAL, DeclinedReply, Result, TaskRequest, TrainingReply
@@ -38,13 +38,9 @@ async def run(code: UserCode, welcome: pb.Welcome, fetch: Callable[[], Awaitable
     ``fetch`` gets the first model. Raises CodeFault if the code fails, and what `UserCode.join` and ``fetch`` raise.
     """
     log.info("preflight: trying the client's code")
-    await code.renew(trial=True)
+    trial = Trial(code, welcome, fetch)
     try:
-        await code.join(welcome)
-        if not code.examples:  # a device without data has nothing to try
-            return
-        await fetch()
-        await _train_and_evaluate(code, welcome.preflight, trains=ROLE_KEY not in messages.job(welcome).config)
+        await trial.check()
     except asyncio.CancelledError:  # the client ends, and must not wait for the call
         code.kill()
         raise
@@ -61,46 +57,81 @@ def remove_files(code: UserCode) -> None:
         shutil.rmtree(folder / TRIAL, ignore_errors=True)
 
 
-async def _train_and_evaluate(code: UserCode, asked: pb.Preflight, *, trains: bool) -> None:
-    task = messages.task_request(asked.task, buffer_values=False)
-    task = replace(task, accepts_partial=True, receipt=0)
-    trained: Result | None = None
-    if task.rounds and trains:
-        trained = await _attempt(code, replace(task, steps=TRIAL_STEPS))
-        if _failure(trained):  # some code fails only because it is stopped early, as on an epoch without batches
-            log.info("preflight: training again without an early stop, in a new process")
-            code.kill()
-            trained = await _attempt(code, task)
-        _require_passed(trained, code.folders[0])
-    if asked.evaluates:
-        task = replace(task, train=False, training_loss=False, round=0)
+class Trial:
+    """The calls of the user's code in one preflight."""
+
+    def __init__(self, code: UserCode, welcome: pb.Welcome, fetch: Callable[[], Awaitable[None]]) -> None:
+        self._code = code
+        self._welcome = welcome
+        self._fetch = fetch
+        task = messages.task_request(welcome.preflight.task, buffer_values=False)
+        self._training = replace(task, accepts_partial=True, receipt=0)
+        self._trains = bool(task.rounds) and ROLE_KEY not in messages.job(welcome).config
+
+    async def check(self) -> None:
+        """Raises CodeFault if the code fails."""
+        await self._start()
+        if not self._trains:
+            return self._require_passed(await self._evaluate(None))
+        trained = await self._call(replace(self._training, steps=TRIAL_STEPS), stops=True)
+        if _failure(trained):
+            await self._repeat(stops=False)
+        elif trained is not None and _failure(await self._evaluate(trained)):
+            await self._repeat(stops=True)  # which reaches the evaluation also if an epoch takes hours
+
+    async def _repeat(self, *, stops: bool) -> None:
+        """Trains without a limit of steps, and evaluates the silo's own model."""
+        log.info("preflight: training again without an early stop, in a new process")
+        await self._start()
+        trained = await self._call(self._training, stops=stops)
+        self._require_passed(trained)
+        if not isinstance(trained, TrainingReply):
+            return
+        if not trained.gradients:
+            self._code.transfer.adopt_trained_model()
+        evaluated = await self._evaluate(trained)
+        failure = _failure(evaluated)
+        was_stopped = trained.cut_short or trained.steps_done < trained.steps_planned
+        if not (was_stopped and failure and failure.code):  # if Umbel's own check is right, round 1 fails the job
+            self._require_passed(evaluated)
+
+    async def _start(self) -> None:
+        """Joins the job in a new process, with an empty state."""
+        await self._code.renew(trial=False)
+        remove_files(self._code)
+        await self._code.renew(trial=True)
+        await self._code.join(self._welcome)
+        await self._fetch()
+
+    async def _evaluate(self, trained: Result | None) -> Result | None:
+        if not self._welcome.preflight.evaluates:
+            return None
+        task = replace(self._training, train=False, training_loss=False, round=0)
         if isinstance(trained, TrainingReply):  # as if round 1 was committed
             task = replace(task, round=1, receipt=trained.receipt, committed_round=1)
-        _require_passed(await _attempt(code, task), code.folders[0])
+        return await self._call(task, stops=False)
 
+    async def _call(self, task: TaskRequest, *, stops: bool) -> Result | None:
+        """Returns None if the call took too long."""
+        stopping = asyncio.get_running_loop().call_later(STOP_SECONDS, self._code.stop) if stops else None
+        try:
+            async with asyncio.timeout(KILL_SECONDS):
+                return await self._code.attempt(task)
+        except TimeoutError:
+            log.warning("preflight: the client's code has not failed within %g s, and is being stopped", KILL_SECONDS)
+            self._code.kill()
+            return None
+        finally:
+            if stopping is not None:
+                stopping.cancel()
 
-async def _attempt(code: UserCode, task: TaskRequest) -> Result | None:
-    """Returns None if the call took too long."""
-    stopping = asyncio.get_running_loop().call_later(STOP_SECONDS, code.stop) if task.steps else None
-    try:
-        async with asyncio.timeout(KILL_SECONDS):
-            return await code.attempt(task)
-    except TimeoutError:
-        log.warning("preflight: the client's code has not failed within %g s, and is being stopped", KILL_SECONDS)
-        code.kill()
-        return None
-    finally:
-        if stopping is not None:
-            stopping.cancel()
+    def _require_passed(self, result: Result | None) -> None:
+        failure = _failure(result)
+        if failure and isinstance(result, DeclinedReply):
+            told = notices.read(self._code.folders[0] / TRIAL)[0]
+            code_notices = [notice.text for notice in told if notice.kind == notices.CODE]
+            raise CodeFault(code_notices[-1] if code_notices else result.reason, failure)
 
 
 def _failure(result: Result | None) -> Failure | None:
     return Failure.read(result.failure) if isinstance(result, DeclinedReply) else None
-
-
-def _require_passed(result: Result | None, state: Path) -> None:
-    if isinstance(result, DeclinedReply):
-        failure = _failure(result)
-        if failure:
-            code_notices = [notice.text for notice in notices.read(state / TRIAL)[0] if notice.kind == notices.CODE]
-            raise CodeFault(code_notices[-1] if code_notices else result.reason, failure)

@@ -54,6 +54,13 @@ class Transfer:
             frames = (reply.data[start : start + FRAME_BYTES] for start in range(0, len(reply), FRAME_BYTES))
         return codecs.encode(self.codec, self._sent, frames) if self.codec not in ("", codecs.INT4) else frames
 
+    def adopt_trained_model(self) -> None:
+        """Replaces the received model by the trained one, as if a round of this silo alone had been committed."""
+        if self._buffers.reply is None:  # otherwise the working copy may not hold that model any more
+            self.held = ""
+            self.sha256 = b""
+            self.job.query.model_in(self.model)[:] = self._buffers.working
+
     @cached_property
     def model_difference(self) -> codecs.Flat:
         """The buffer for the encoded difference to the next model."""

@@ -82,8 +82,9 @@ class UserCode:
         return self._transfer
 
     async def begin(self) -> None:
-        """Imports the user's client."""
-        await self._ask_until_answered({"ask": "begin"}, keep=True)
+        """Imports the user's client, unless that is done."""
+        if not self._imported:
+            await self._ask_until_answered({"ask": "begin"}, keep=True)
         self._imported = True
 
     @property
@@ -110,8 +111,7 @@ class UserCode:
 
     async def join(self, welcome: pb.Welcome, noise: Noise | None = None) -> None:
         """Joins a job. Raises LayoutError if the server's layouts do not match, and SiloTooSmall."""
-        if not self._imported:
-            await self.begin()
+        await self.begin()
         job = replace(messages.job(welcome), noise=noise, has_masks=SECURE_AGGREGATION in welcome.features)
         remove_unfinished(self._state)  # or it would count as used space
         needs = silo_needs(

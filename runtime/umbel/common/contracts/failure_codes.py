@@ -53,6 +53,19 @@ UNKNOWN: Final = _define(
 
 # ---- updates
 
+UPDATE_NOT_FINITE: Final = _define(
+    "UpdateNotFinite",
+    "a silo's weights became NaN or infinite",
+    "handle missing values in its data, or lower the learning rate",
+)
+UPDATE_OUT_OF_RANGE: Final = _define(
+    "UpdateOutOfRange",
+    "a silo's update has a value beyond spec.limits.maxAbs",
+    "lower the learning rate, or raise that limit in a new job",
+)
+# These depend on a silo's data, and fail only a job that needs every silo; see `umbel.rounds.failing_code`.
+BY_REJECTION: Final = {"NOT_FINITE": UPDATE_NOT_FINITE, "OUT_OF_RANGE": UPDATE_OUT_OF_RANGE}  # by RejectReason
+OF_UPDATES: Final = tuple(BY_REJECTION.values())
 CODE_KEEPS_FAILING: Final = _define(
     "CodeKeepsFailing",
     "a listed silo's code keeps failing, so the model would lack its data",

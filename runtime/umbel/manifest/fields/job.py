@@ -138,11 +138,11 @@ class Spec(PartWithUnset):
     )
     strategy: Strategy = Field(default_factory=Strategy, description="The strategy that aggregates the updates.")
     preflight: Flag = Field(
-        default=False,
+        default=True,
         json_schema_extra=stays_unset,
         description="Before round 1, each silo loads its data, and tries a few steps and an evaluation. If that fails "
         "in a silo, the job fails at once. It has no effect on a simulation, an analysis, a program, a pool, or a job "
-        "that continues another one. Default: false.",
+        "that continues another one. Default: true.",
     )
     rounds: Rounds = Field(default_factory=Rounds, description="The rounds of the job.")
     evaluation: Evaluation = Field(default_factory=Evaluation, description="Evaluation rounds.")
