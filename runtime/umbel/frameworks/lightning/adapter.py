@@ -15,7 +15,6 @@ from umbel.frameworks.common.examples import Count, Examples, Loader
 from umbel.frameworks.common.pooled_logs import add_up_pooled, capture_pooled_metrics
 from umbel.frameworks.common.splits import is_data_module
 from umbel.frameworks.inferred.lightning.hook_changes import numbers_put_back
-from umbel.frameworks.inferred.lightning.stale_reads import noticing_counters
 from umbel.frameworks.inferred.transformers.trainer_check import CheckedConfigs, until_round_is_needed
 from umbel.frameworks.torch.adapter import Source, TrainerAdapter
 from umbel.frameworks.trainer_hooks.lightning import interruptible, keep_sigterm, package_of
@@ -209,7 +208,6 @@ class LightningAdapter(TrainerAdapter):
             interruptible(),
             restore_counters,
             capture_pooled_metrics(module) as pooled,
-            noticing_counters(trainer, notices),
         ):
             run_evaluation(module, _with_loader(data, batches) if is_data_module(data) else batches, verbose=False)
         logged = _read_logged_metrics(trainer)

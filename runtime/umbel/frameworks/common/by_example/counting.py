@@ -18,6 +18,7 @@ from typing import Any
 
 import numpy as np
 
+from umbel.common.contracts import failure_codes
 from umbel.common.contracts.failure_codes import METRIC_NOT_COUNTED
 from umbel.frameworks.common import dp_sgd_refusals as refusals
 from umbel.frameworks.common.by_example import copies
@@ -55,8 +56,9 @@ NO_MEAN = (
 )
 NOT_FINITE = Remark(
     "held-out example not finite",
-    "`umbel.metrics` received a NaN or infinite value; such a held-out example counts as wrong in the accuracy, and "
-    "not at all in other metrics; look for NaN in the data",
+    "`umbel.metrics` received a NaN or infinite value",
+    failure_codes.EXAMPLES_NOT_FINITE,
+    of_data=True,
 )
 MEAN_REMEDY = (
     "widen its range if that clips values, and return a mean over examples, such as the MSE instead of its root"
