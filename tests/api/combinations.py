@@ -24,6 +24,15 @@ TESTED = {"silos": [*silo_entries("abc", "d"), TEST_SILOS[0]], "results__bySilo"
 COMPARED = {"results__compareWith": ["Alone"]}
 SPOOL = {"server__spool": "Encrypted"}
 SCAFFOLD = {"name": "SCAFFOLD", "parameters": {"clientLearningRate": 1}}
+SAMPLED = {"silos": silo_entries("abcde", "d"), "rounds": {"updates": 3, "selection": "ByExamples"}}
+WRONG_RESULTS: list[dict[str, Any]] = [  # only a new job is refused for these
+    {"metrics": [{"name": "auc"}], "rounds__stopWhen": {"metric": "auc", "plateau": {"patience": 1}}},
+    {"model__keep": {"metric": "loss"}, "evaluation__everyRounds": 0},
+    {"model__retain": False},
+    SAMPLED,
+    {**SAMPLED, "strategy__weights": dict.fromkeys("abcde", 1)},
+    {**COMPARED, "app": SCRIPT, "silos": silo_entries("abcde", "d")},
+]
 
 COLUMNS = {
     "y": {},
@@ -246,6 +255,7 @@ AT_APPLY: list[dict[str, Any]] = [
 
 # The CRD leaves these out. Most depend on a formula, a filter, the levels of a column, or the size of settings as JSON.
 BY_OPERATOR: list[dict[str, Any]] = [
+    *WRONG_RESULTS,
     {"app": {**SCRIPT, "args": ["--data={data}"]}},
     *(
         {"app": {**SCRIPT, "args": ["{a}"], "config": config}}

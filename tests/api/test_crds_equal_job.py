@@ -19,6 +19,7 @@ from umbel_cluster.api import Api
 
 from umbel.job import JobError, parse, resolve
 from umbel.manifest import strategies as rules
+from umbel.manifest.migration import DEFAULTS_OF_0_10, migrate
 
 pytestmark = pytest.mark.api
 
@@ -37,7 +38,7 @@ def read(data: Mapping[str, Any]) -> Any:
     """Returns the spec before the runtime computes anything, or the JobError."""
     try:
         parsed = parse(data)
-        resolve(parsed)
+        resolve(migrate(parsed, DEFAULTS_OF_0_10))  # the CRD lacks the checks that apply only to new jobs
     except JobError as error:
         return error
     return parsed.model_dump(mode="json", by_alias=True, exclude_none=True)["spec"]

@@ -177,7 +177,7 @@ def _joined(api: Api, folder: Path) -> None:
 
 
 def _deleted_with_its_model(api: Api) -> None:
-    _apply(api, manifest("gone", SILOS, model={"retain": False}))
+    _apply(api, manifest("gone", SILOS, model={"retain": False, "output": {"uri": "/tmp/model.safetensors"}}))
     until(lambda: _there(api, f"{SETS}/gone-server") and len(_clients(api, "gone")) == len(SILOS), "made")
     api.kubectl("patch", "fj", "gone", "--type=merge", "-p", json.dumps({"spec": {"silos": _listed(SILOS[:3])}}))
     until(lambda: _clients(api, "gone") == set(SILOS[:3]), "a silo taken out")

@@ -98,13 +98,6 @@ def test_a_failure_in_round_one_leaves_no_model(tmp_path: Path) -> None:
     assert not (tmp_path / "run/model.safetensors").exists()
 
 
-@pytest.mark.parametrize(("updates", "weighting", "twice"), [(3, None, True), (3, "Uniform", False), (5, None, False)])
-def test_sizes_that_count_twice_are_said(tmp_path: Path, updates: int, weighting: str | None, twice: bool) -> None:
-    rounds = {"total": 1, "updates": updates, "selection": "ByExamples"}
-    console, _ = simulated(job_file(tmp_path, {}, rounds=rounds, strategy={"name": "FedAvg", "weighting": weighting}))
-    assert ("counts a silo's size twice" in console) == twice
-
-
 @pytest.mark.parametrize(
     ("line", "ignored"),
     [

@@ -34,6 +34,7 @@ JOBS = {
     "many small silos": job(
         12,
         rounds={"updates": 8, "quorum": 4, "total": 5, "selection": "ByExamples", "partialUpdates": "Refuse"},
+        strategy={"weighting": "Uniform"},
         evaluation={"everyRounds": 2, "timeoutSeconds": 30},
         privacy={"minExamples": 900},
     ),

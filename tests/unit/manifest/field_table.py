@@ -94,7 +94,7 @@ ROWS: dict[str, Row] = {
     "model.keep.metric": Row("loss", state=True),
     "model.output.uri": Row("s3://bucket/model"),
     "model.credentialsSecret": Row("login", beside={"model.output.uri": "s3://bucket/model"}),
-    "model.retain": Row(False, True),
+    "model.retain": Row(False, True, {"model.output.uri": "s3://models/m"}),
     "continueFrom": Row("earlier", agent=(0, 2)),
     "strategy.name": Row(
         "SCAFFOLD",
@@ -117,7 +117,7 @@ ROWS: dict[str, Row] = {
     "rounds.partialUpdates": Row("Refuse", terms=COVERED),
     "rounds.rescaleCap": Row(7, beside={"rounds.partialUpdates": "Rescale"}, terms=COVERED),
     "rounds.overSelection": Row(2, beside=POOL),
-    "rounds.selection": Row("ByExamples", beside={"rounds.updates": 3}),
+    "rounds.selection": Row("ByExamples", beside={"rounds.updates": 3, "strategy.weighting": "Uniform"}),
     "rounds.maxConsecutiveAbandoned": Row(7),
     "rounds.stopWhen.metric": Row("loss", "accuracy", STOPPING | {"rounds.stopWhen.plateau.patience": 2}),
     "rounds.stopWhen.atLeast": Row(0.9, 0.8, STOPPING),

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from api.combinations import AT_APPLY, BY_OPERATOR, KINDS, SETTINGS
+from api.combinations import AT_APPLY, BY_OPERATOR, KINDS, SETTINGS, WRONG_RESULTS
 from api.crds import job, refusals
 from unit.operator.hub.world import World
 
@@ -110,8 +110,9 @@ def test_the_operator_refuses_what_cel_cannot_before_any_pod(number: int) -> Non
         "spec.silos[0].config.",
         "spec.prepare.vocabulary.",
     )
-    assert all(line.startswith(costly) or "that train" in line for line in lines), "this needs a rule in CEL"
-    world = World(rounds=None, **data["spec"])
+    if BY_OPERATOR[number] not in WRONG_RESULTS:  # the CRD cannot tell whether a job is new
+        assert all(line.startswith(costly) or "that train" in line for line in lines), "this needs a rule in CEL"
+    world = World(**{"rounds": None, **data["spec"]})
     world.settle()
     assert world.said("Failed") == ("True", "InvalidSpec")
     assert sorted(world.condition("Failed")["message"].splitlines()) == lines

@@ -28,20 +28,8 @@ class TestRisks:
             ({"spec__rounds__quorum": 5}, "spec.rounds.quorum"),
             ({"spec__rounds__graceSeconds": 301}, "spec.rounds.graceSeconds"),
             ({"spec__evaluation__everyRounds": 0}, "spec.evaluation.everyRounds"),
-            ({"spec__model__retain": False}, "spec.model.retain"),
             ({"spec__app__image": "example.org/app:1"}, "spec.app.image"),
-            (
-                {
-                    "spec__rounds__stopWhen": {"metric": "x", "plateau": {"patience": 3}},
-                    "spec__metrics": [{"name": "x"}],
-                },
-                "spec.rounds.stopWhen.plateau",
-            ),
         ],
     )
     def test_a_risky_setting_is_named(self, fields: dict[str, Any], field: str) -> None:
         assert self.fields(**fields) == {field}
-
-    def test_a_stop_that_no_evaluation_reaches_is_named(self) -> None:
-        stop = {"metric": "loss", "atMost": 1}
-        assert "spec.rounds.stopWhen" in self.fields(spec__rounds__stopWhen=stop, spec__evaluation__everyRounds=0)

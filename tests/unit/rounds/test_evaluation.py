@@ -5,8 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from manifests import job_manifest, silo_entries
 from unit.rounds.play import Play, job, kinds, last, of, only
 
+from umbel.job import parse, resolve
+from umbel.manifest.migration import DEFAULTS_OF_0_10, migrate
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 from umbel.rounds import reasons
@@ -167,7 +170,7 @@ def test_total_0_without_evaluation_ends_at_once() -> None:
 # ---- stopWhen, divergence
 
 
-ACCURACY = [{"name": "accuracy", "min": 0, "max": 1}]
+ACCURACY = [{"name": "accuracy", "min": 0, "max": 1, "better": "Higher"}]
 
 
 @pytest.mark.parametrize(
@@ -207,7 +210,9 @@ def test_a_higher_loss_is_no_improvement_for_a_plateau() -> None:
 
 def test_any_change_is_an_improvement_if_neither_direction_is_better() -> None:
     rule = {"metric": "accuracy", "plateau": {"patience": 2}}
-    play = Play(job(rounds={"total": 50, "stopWhen": rule}, metrics=ACCURACY))
+    spec = {"app": {"client": "a:b"}, "rounds": {"stopWhen": rule}, "metrics": [{"name": "accuracy"}]}
+    manifest = job_manifest("demo", spec | {"silos": silo_entries(("s0", "s1", "s2", "s3"), "d")})
+    play = Play(resolve(migrate(parse(manifest), DEFAULTS_OF_0_10)))  # a new job is refused
     play.join_all()
     for value in (0.5, 0.4, 0.3, 0.2, 0.1):
         assert of(play.whole_round(accuracy=value), do.Finish) == []

@@ -22,7 +22,6 @@ from umbel.client.connection.member import RefusedError
 from umbel.client.connection.training_member import TrainingMember
 from umbel.job import FederatedJob, JobError, parse, resolve
 from umbel.manifest.changes import changed_since, mutable_while_running, state_settings
-from umbel.manifest.checks.risks import risks
 from umbel.privacy.terms import JobTerms, PrivacyFile
 
 WEIGHTS = {"a": 2, "b": 1, "c": 1}
@@ -96,12 +95,6 @@ def test_a_silo_sends_nothing_under_terms_that_leave_a_weight_out(tmp_path: Path
     played = Incomplete(Case(weights=True, masks="Quorum"), tmp_path)
     played.run()
     assert (played.end.outcome, played.vectors) == ("Failed", [])
-
-
-def test_selection_by_examples_gets_a_warning() -> None:
-    rounds = {"selection": "ByExamples", "updates": 3}
-    found = risks(resolve(job(WEIGHTS | {"d": 1}, "abcd", rounds=rounds)))
-    assert any("more than spec.strategy.weights says" in it.message for it in found)
 
 
 def test_masks_offer_no_site_weights(tmp_path: Path) -> None:

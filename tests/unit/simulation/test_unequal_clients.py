@@ -112,7 +112,7 @@ def test_others_replace_clients_without_examples(
     tmp_path: Path, rounds: dict[str, str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     client(tmp_path, examples="20 * (number(ctx) % 2)", metrics="loss=number(ctx) % 2")
-    job = manifest(tmp_path, rounds={"total": 5, **rounds})
+    job = manifest(tmp_path, rounds={"total": 5, **rounds}, strategy={"weighting": "Uniform"})
     run = simulate(job, population=60, cohort=10, evaluators=60, dataset="d-{client}", quiet=False)
     assert [(row["full"], row["loss"], row["loss clients"]) for row in run.history] == [(10, 1, 30)] * 5
     assert capsys.readouterr().err.count("has no examples") == 1
@@ -132,7 +132,7 @@ def test_an_infinite_loss_does_not_make_a_job_look_fairer(tmp_path: Path) -> Non
     assert found.rows[0].get("loss worst tenth") is None
 
 
-def test_joined_fields_of_a_sweep_move_together(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_joined_fields_of_a_sweep_move_together(tmp_path: Path) -> None:
     client(tmp_path, fit="ctx.progress(1, 1) or umbel.Proximal(parameters, ctx) and umbel.Update(dict(w=w + 1))")
     job = manifest(
         tmp_path, config={"lr": 0.1}, strategy={"name": "SCAFFOLD", "parameters": {"clientLearningRate": 0.1}}
@@ -140,11 +140,8 @@ def test_joined_fields_of_a_sweep_move_together(tmp_path: Path, capsys: pytest.C
     both = "app.config.lr+strategy.parameters.clientLearningRate"
     rows = umbel.compare(job, sweep={both: [0.1, 0.5]}, out=tmp_path / "both").rows
     assert [[row[field] for field in both.split("+")] for row in rows] == [[0.1, 0.1], [0.5, 0.5]]
-    assert "the rate that the clients use" not in capsys.readouterr().err
     with pytest.raises(CliError, match="lr: is specified twice"):
         umbel.compare(job, sweep={both: [0.1], "app.config.lr": [0.5]}, out=tmp_path / "twice")
-    umbel.compare(job, sweep={"app.config.lr": [0.1, 0.5]}, out=tmp_path / "one")
-    assert "clientLearningRate: is 0.1, but spec.app.config.lr is 0.5" in capsys.readouterr().err
 
 
 def test_a_sweep_that_all_silos_override_is_refused(tmp_path: Path) -> None:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from umbel.manifest.fields.job import DEFAULTS_RELEASE
 from umbel_operator import names
 from umbel_operator.conditions import find, is_true, timestamp
 from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import Object
+from umbel_operator.hub.planning.status_writes import defaults_of
 
 # The operator may fail a job for these reasons without hearing from its server, which may have trained meanwhile.
 UNCONFIRMED_FAILURES = (reasons.DEADLINE_EXCEEDED, reasons.SERVER_MISCONFIGURED)
@@ -13,8 +15,12 @@ UNCONFIRMED_OUTPUT = "spec.model.output.uri: the server has not confirmed the up
 
 
 def keeps_volume(job: Object) -> bool:
-    """Whether the volume outlives the job. After a failed upload it has the only copy, so ``retain`` does not count."""
-    return bool((job["spec"].get("model") or {}).get("retain", True) or find_output_error(job))
+    """Whether the volume outlives the job. ``retain`` does not count if the volume has the only copy."""
+    model = job["spec"].get("model") or {}
+    only_evaluates = {silo.get("role") for silo in job["spec"].get("silos") or ()} == {"Evaluate"}
+    # The operator refuses such an edit of a new job, but the API server has stored it all the same.
+    is_refused = defaults_of(job) == DEFAULTS_RELEASE and not ((model.get("output") or {}).get("uri") or only_evaluates)
+    return bool(model.get("retain", True) or is_refused or find_output_error(job))
 
 
 def find_output_error(job: Object) -> str:

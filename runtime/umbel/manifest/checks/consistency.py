@@ -21,6 +21,7 @@ from umbel.manifest.checks import (
     programs,
     roles,
     scripts,
+    wrong_results,
 )
 from umbel.manifest.errors import Fault, shown
 from umbel.manifest.fields import config
@@ -335,4 +336,7 @@ CHECKS = (
     baselines.refusals,
 )
 # These refuse what the previous release accepted. A job that began earlier is exempt, so the CRD does not have them.
-CHECKS_OF_NEW_JOBS: tuple[Callable[[Spec], Iterable[Fault]], ...] = (_noisy_means,)
+CHECKS_OF_NEW_JOBS: tuple[Callable[[Spec], Iterable[Fault]], ...] = (
+    wrong_results.refusals,
+    _noisy_means,
+)

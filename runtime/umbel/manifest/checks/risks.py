@@ -16,7 +16,6 @@ from umbel.manifest.fields.rounds import Rounds
 from umbel.manifest.traits import Trait
 
 CONDITION = "SettingsAtRisk"
-RATE_KEYS = ("learningRate", "learning_rate", "learning-rate", "lr")  # the usual names in a config
 # Above these, differential privacy promises little.
 HIGH_EPSILON = 10
 HIGH_DELTA = 1e-4
@@ -42,10 +41,18 @@ class Risk:
 def risks(job: FederatedJob) -> list[Risk]:
     """Returns the risks of a resolved job, in the order of the manifest."""
     if job.spec.app.program:
-        return [risk for find in (_app, _model, _privacy) for risk in find(job.spec)]
+        return [risk for find in (_app, _privacy) for risk in find(job.spec)]
     finders = (
-        *(_app, _model, _strategy, _trim, _compression, _keep, _quorum, _partial_work),
-        *(_needs_evaluation, _no_evaluation, _plateau, _privacy, _member_noise),
+        _app,
+        _strategy,
+        _trim,
+        _compression,
+        _keep,
+        _quorum,
+        _partial_work,
+        _no_evaluation,
+        _privacy,
+        _member_noise,
     )
     return [risk for find in finders for risk in find(job.spec)]
 
@@ -55,7 +62,7 @@ def ineffective(job: FederatedJob) -> list[Risk]:
     shows these at its start."""
     if job.spec.app.program:
         return []
-    finders = (_strategy, _trim, _compression, _keep, _partial_work, _needs_evaluation, _plateau, _member_noise)
+    finders = (_strategy, _trim, _compression, _keep, _partial_work, _member_noise)
     return [risk for find in finders for risk in find(job.spec)]
 
 
@@ -75,45 +82,19 @@ def _app(spec: Spec) -> Iterator[Risk]:
         yield Risk("spec.app.image", "is not pinned: silos may run different code; name it by digest")
 
 
-def _model(spec: Spec) -> Iterator[Risk]:
-    if not spec.model.retain and not spec.model.output.uri:
-        yield Risk(
-            "spec.model.retain", "false, and spec.model.output.uri is empty: the final model is deleted with the job"
-        )
-
-
 def _strategy(spec: Spec) -> Iterator[Risk]:
     if strategies.has(spec.strategy.name, Trait.SETS_WEIGHTS):
         remedy = (
             "code that keeps master weights of its own must read them back before each step, or the result is wrong"
         )
         yield Risk("spec.strategy.name", f"{spec.strategy.name} {Trait.SETS_WEIGHTS.value}; {remedy}")
-    yield from _selection(spec)
     assumed = spec.strategy.parameters.get("clientLearningRate")
     if assumed and strategies.has(spec.strategy.name, Trait.TRAINING_LOSS):
         fault = f"selects the step of {spec.strategy.name}'s paper, which hardly moves the model after many local steps"
         yield Risk("spec.strategy.parameters.clientLearningRate", f"{fault}; remove it")
-        return
     if spec.strategy.parameters.get("cap") and strategies.has(spec.strategy.name, Trait.DECLARED_SOLVER):
         fault = f"selects the step of {spec.strategy.name}'s paper, which can ruin the model if the silos are unequal"
         yield Risk("spec.strategy.parameters.cap", f"{fault}; remove it in a new job")
-    for key, used in spec.app.config.items() if assumed else ():
-        if key in RATE_KEYS and isinstance(used, float | int) and used != assumed:
-            fault = f"is {assumed:g}, but spec.app.config.{key} is {used:g}"
-            yield Risk(
-                "spec.strategy.parameters.clientLearningRate", f"{fault}; set it to the rate that the clients use"
-            )
-
-
-def _selection(spec: Spec) -> Iterator[Risk]:
-    everybody = len(spec.quorum_silos) == spec.rounds.updates
-    if spec.rounds.selection == "ByExamples" and spec.strategy.weighting != "Uniform" and not everybody:
-        fault = "ByExamples with spec.strategy.weighting: Examples counts a silo's size twice, which favors large silos"
-        remedy = "make one of the two Uniform"
-        if spec.strategy.weights:
-            fault = "ByExamples lets large silos count more than spec.strategy.weights says"
-            remedy = "use Uniform"
-        yield Risk("spec.rounds.selection", f"{fault}; {remedy}")
 
 
 def _trim(spec: Spec) -> Iterator[Risk]:
@@ -171,29 +152,10 @@ def _partial_work(spec: Spec) -> Iterator[Risk]:
         )
 
 
-def _needs_evaluation(spec: Spec) -> Iterator[Risk]:
-    if spec.evaluation.every_rounds:
-        return
-    if spec.rounds.stop_when.metric is not None:
-        yield Risk("spec.rounds.stopWhen", "never takes effect: spec.evaluation.everyRounds is 0")
-    if spec.model.keep is not None:
-        yield Risk("spec.model.keep", "never takes effect: spec.evaluation.everyRounds is 0")
-
-
 def _no_evaluation(spec: Spec) -> Iterator[Risk]:
     if not spec.evaluation.every_rounds:
         yield Risk(
             "spec.evaluation.everyRounds", "0: a model that gets worse is noticed only when it is no longer finite"
-        )
-
-
-def _plateau(spec: Spec) -> Iterator[Risk]:
-    stop = spec.rounds.stop_when
-    watched = next((metric for metric in spec.metrics if metric.name == stop.metric), None)
-    if stop.plateau is not None and watched is not None and not watched.direction:
-        remedy = f"add better: Higher, or better: Lower, to {watched.name} in spec.metrics"
-        yield Risk(
-            "spec.rounds.stopWhen.plateau", f"counts a {watched.name} that gets worse as an improvement: {remedy}"
         )
 
 

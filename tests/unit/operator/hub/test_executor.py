@@ -21,21 +21,23 @@ def make_labels(job: str, uid: str) -> dict[str, str]:
 
 
 @pytest.mark.parametrize(
-    ("model", "owner", "is_deleted"),
+    ("model", "owner", "defaults", "is_deleted"),
     [
-        ({}, "current", False),
-        ({"retain": True}, "current", False),
-        ({"retain": False}, "current", True),
-        ({"retain": False}, "earlier", False),
+        ({}, "current", "0.5", False),
+        ({"retain": True}, "current", "0.5", False),
+        ({"retain": False}, "current", "0.5", True),
+        ({"retain": False}, "earlier", "0.5", False),
+        ({"retain": False}, "current", "0.11", False),  # a refused edit: without an output, it is the only copy
     ],
 )
 async def test_a_deleted_job_takes_only_its_own_unretained_volume(
-    model: dict[str, Any], owner: str, is_deleted: bool
+    model: dict[str, Any], owner: str, defaults: str, is_deleted: bool
 ) -> None:
     api = Api()
     volume = names.model_volume("study", "current")
     api.put("PersistentVolumeClaim", volume, "default", labels=make_labels("study", owner))
-    await PlanExecutor(api, admin=None).remove({"metadata": METADATA, "spec": {"model": model}}, clients=[])
+    job = {"metadata": METADATA, "spec": {"model": model}, "status": {"defaults": defaults}}
+    await PlanExecutor(api, admin=None).remove(job, clients=[])
     assert api.names("PersistentVolumeClaim") == ([] if is_deleted else [volume])
 
 

@@ -106,10 +106,15 @@ def test_edits_that_do_not_concern_the_training_are_accepted() -> None:
         "spec.server.resources",
     }
     assert MUTABLE - set(FIELDS) == others, "decide whether a new mutable field belongs in FIELDS"
-    world = ended()
+    output = {"output": {"uri": "s3://models/digits"}}
+    world = ended(model=output)
     server = {"resources": {"limits": {"memory": "9Gi"}}, "expose": {"annotations": {"a": "b"}}}
     world.change(
-        suspend=True, approvalWaitSeconds=5, ttlSecondsAfterFinished=9000, model={"retain": False}, server=server
+        suspend=True,
+        approvalWaitSeconds=5,
+        ttlSecondsAfterFinished=9000,
+        model={**output, "retain": False},
+        server=server,
     )
     world.settle()
     assert not world.has("SpecAccepted")

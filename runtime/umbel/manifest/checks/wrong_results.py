@@ -1,0 +1,65 @@
+"""Refuses settings with which a job would run, but could not give the result that they ask for.
+
+They apply only to new jobs. The CRD has no rules for them, because it cannot tell a new job from a restored one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from umbel.common.contracts.gain_baselines import needs_trials
+from umbel.manifest import strategies
+from umbel.manifest.checks.privacy_conflicts import MEMBER
+from umbel.manifest.errors import Fault
+from umbel.manifest.fields.job import Spec
+
+
+def refusals(spec: Spec) -> Iterator[Fault]:
+    for check in (_plateau, _evaluations, _only_copy, _selection, _trials):
+        yield from check(spec)
+
+
+def _plateau(spec: Spec) -> Iterator[Fault]:
+    stop = spec.rounds.stop_when
+    if stop.plateau is not None and any(metric.name == stop.metric and not metric.direction for metric in spec.metrics):
+        fault = f"nothing says which values of {stop.metric} are better"
+        remedy = "add better: Higher, or better: Lower, to its entry in spec.metrics"
+        yield Fault("spec.rounds.stopWhen.plateau", fault, remedy)
+
+
+def _evaluations(spec: Spec) -> Iterator[Fault]:
+    for field, setting in (
+        ("spec.model.keep", spec.model.keep),
+        ("spec.rounds.stopWhen", spec.rounds.stop_when.metric),
+    ):
+        if setting is not None and not spec.evaluation.every_rounds:
+            fault = "needs evaluations, but spec.evaluation.everyRounds is 0"
+            yield Fault(field, fault, "set spec.evaluation.everyRounds to 1 or more")
+
+
+def _only_copy(spec: Spec) -> Iterator[Fault]:
+    """A job that only evaluates has no model of its own to lose."""
+    if not (spec.model.retain or spec.model.output.uri or spec.only_evaluates):
+        fault = "is false, so deleting the job would delete the only copy of its result"
+        yield Fault("spec.model.retain", fault, "remove it, or set spec.model.output.uri")
+
+
+def _selection(spec: Spec) -> Iterator[Fault]:
+    """Checks that a member's size does not count both in its chance to be selected and in its weight."""
+    rounds = spec.rounds
+    if rounds.selection != "ByExamples" or rounds.updates in (None, len(spec.quorum_silos)):
+        return
+    field = "spec.rounds.selection"
+    profile = strategies.STRATEGIES.get(spec.strategy.name)
+    default = "Uniform" if MEMBER.holds(spec) else profile and profile.default("strategy.weighting")
+    if spec.strategy.weights:
+        yield Fault(field, "ByExamples lets large silos count more than spec.strategy.weights says", "use Uniform")
+    elif (spec.strategy.weighting or default) == "Examples":
+        fault = "ByExamples counts a silo's size twice, because updates are weighted by examples too"
+        yield Fault(field, fault, "set spec.strategy.weighting: Uniform")
+
+
+def _trials(spec: Spec) -> Iterator[Fault]:
+    if spec.is_uncapped and needs_trials(spec.results.compare_with):
+        fault = "is missing, and spec.results.compareWith needs it to match the silos' trials to the job"
+        yield Fault("spec.rounds.total", fault, "set it to the number of rounds of the script's loop")
