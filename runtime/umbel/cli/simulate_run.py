@@ -13,7 +13,6 @@ from rich.console import Console
 
 from umbel.cli.dry_run import annotate, comment, render_plan
 from umbel.cli.programs import print_result
-from umbel.client.reporting.notices import NEW_PROCESS
 from umbel.client.scripts.process import LOG
 from umbel.common.contracts import exit_codes, job_states
 from umbel.errors import CliError
@@ -115,8 +114,6 @@ def resume_simulation(path: Path, quiet: bool, machines: Machines) -> int:
     plan = plan_to_resume(run)
     check_plan(plan, local=not machines.dask)
     interrupt_on_termination()
-    if not quiet:
-        click.echo(f"Note: {NEW_PROCESS}")
     ended = simulate_visibly(run, plan, plan.job.metadata.name, quiet, machines)
     _print_result(run, plan, ended)
     return EXIT_CODES[ended.outcome]
