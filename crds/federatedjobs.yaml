@@ -2855,7 +2855,8 @@ spec:
                 properties:
                   total:
                     description: 'Number of rounds to commit. With 0, the job only evaluates the initial
-                      model. Default: 50.'
+                      model. For a script it is a cap, which is required if the length of its loop is
+                      unknown. Default: 50; no cap for a script.'
                     type: integer
                     minimum: 0
                     maximum: 100000

@@ -47,7 +47,7 @@ spec:
     - {name: hospital-a, dataset: scans}
     - {name: hospital-b, dataset: scans}
     - {name: hospital-c, dataset: scans}
-  rounds: {total: 20, timeoutSeconds: 1800, quorum: 3}
+  rounds: {timeoutSeconds: 1800, quorum: 3}
   metrics: [{name: accuracy}]
   privacy: {secureAggregation: Quorum}
 ```
@@ -84,7 +84,9 @@ NOTES = """\
 - `rounds.graceSeconds` ≤ `rounds.timeoutSeconds`.
 - A metric's `min` is below its `max`. `loss` is always a metric, listed or not.
 - `rounds.stopWhen.metric` is `loss` or a listed metric, with exactly one of `atLeast`, `atMost`, `plateau`.
-- `model.keep.metric` is `loss` or a listed metric that says which values are `better`.
+- `model.keep.metric` is `loss` or a listed metric that says which values are `better`. So is the metric of a `plateau`.
+- `model.keep` and `rounds.stopWhen` need evaluations, and `model.retain: false` needs `model.output.uri`.
+- `rounds.selection: ByExamples` needs `strategy.weighting: Uniform` if a round has fewer updates than there are silos.
 - Exactly one of `silos`, `siloSelector` and `pool`. The selector needs `rounds.quorum`, and a pool `rounds.updates`.
 - The strategy rules out some settings: see [Algorithms](algorithms.md#compatibility).
 - `analysis` and `app.program` rule out the settings of training: see [Programs](../analyze/programs.md#settings).

@@ -16,7 +16,6 @@ spec:
       steps: 8
       freezeFirst: false  # true: train only the second factors, whose mean is then that of the products
   rounds:
-    total: 4
     timeoutSeconds: 300
   evaluation: {initial: true}  # the pretrained model is the baseline
   model: {keep: {metric: loss}}

@@ -84,7 +84,7 @@ def test_the_language_model_is_fine_tuned(tmp_path: Path, monkeypatch: pytest.Mo
     page = "train/large-models.md"
     Path("train.py").write_text(first("python", page).replace("steps=1000", "steps=4").replace("steps=100", "steps=2"))
     Path("sample.txt").write_text("a b\n" * 4)
-    Path("job.yaml").write_text(first("yaml", page).replace("total: 10", "total: 2"))
+    Path("job.yaml").write_text(first("yaml", page))
     Path("text.txt").write_text("a b c d\na b c\n" * 40)
     data = dict.fromkeys(("north", "south", "west"), tmp_path / "text.txt")
     before, after = api.simulate(tmp_path, data=data, out=tmp_path / "run", quiet=True).history

@@ -33,7 +33,7 @@ def test_adapters_travel_and_peft_loads_them(tmp_path: Path) -> None:
     frozen base model in another process, and the silo has to make the same."""
     job = shutil.copytree(FOLDER, tmp_path / "lora") / "job.yaml"
     job.write_text(
-        re.sub(r"(total|rounds|steps): \d+", r"\1: 2", job.read_text().replace("First: false", "First: true"))
+        re.sub(r"(rounds|steps): \d+", r"\1: 2", job.read_text().replace("First: false", "First: true"))
     )
     with_silos(job, "statements")
     run = complete(job, tmp_path / "run")

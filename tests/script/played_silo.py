@@ -64,12 +64,15 @@ class PlayedSilo:
         self.losses: list[float] = []
         self.remarks: set[str] = set()
         self.counts: set[int] = set()
+        self.planned_rounds: int | None = 0
+        self.was_cut_short = False
         self.resumed: Checkpoint | None = None
         self.trained_steps = 0  # with those that were thrown away
 
     def play(self, study: Study, framework: str, features: str) -> dict[str, np.ndarray]:
         def counted_step(run: TrainerRun) -> bool:
             self.trained_steps += 1
+            self.was_cut_short |= run.was_cut_short
             return plain_step(run)
 
         plain_step = TrainerRun.step
@@ -93,6 +96,7 @@ class PlayedSilo:
         assert not isinstance(answer, LoopReached) or self.task.kind == "initial"
         if isinstance(answer, LoopReached):
             self.frozen = answer.frozen
+            self.planned_rounds = answer.rounds
         self.model = {name: array for name, array in sent.items() if name not in self.frozen} or self.model
         if isinstance(answer, LoopReached | Validated):
             self.counts.add(answer.examples)

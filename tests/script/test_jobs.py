@@ -67,7 +67,7 @@ def test_the_cap_ends_the_loop_and_the_script_gets_pooled_metrics(tmp_path: Path
     study = Study(tmp_path, [0, 1])
     run = study.simulate(*LINEAR, "--auc", rounds=2, metrics=["auc"], model={"keep": {"metric": "loss"}})
     assert (run.outcome, run.reason) == ("Complete", "AllRoundsCommitted")
-    assert "raise spec.rounds.total" in "".join(capsys.readouterr())
+    assert "the cap of 2 has cut the script short" in " ".join("".join(capsys.readouterr()).split())
     held_out = np.concatenate([np.split(rows, 2)[1] for rows in study.rows])
     scores, positive = held_out[:, :3] @ run.model["w"], held_out[:, 3] > 0
     own = result(run.path / "silos" / "silo-1")
@@ -89,7 +89,7 @@ def test_the_job_says_if_only_some_scripts_end(tmp_path: Path, capsys, quorum: i
     printed = " ".join("".join(capsys.readouterr()).split())
     assert said in printed
     assert "the scripts differ in length" in printed
-    assert "raise spec.rounds.total" not in printed
+    assert "spec.rounds.total" not in printed
 
 
 @pytest.mark.parametrize("total", [2, 9], ids=["at the cap", "before it"])

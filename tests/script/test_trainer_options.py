@@ -93,7 +93,7 @@ def test_a_trainer_that_would_repeat_sent_epochs_is_refused(tmp_path: Path) -> N
 def test_the_cap_ends_a_training_by_intervals(tmp_path: Path) -> None:
     silo = PlayedSilo(total=3)
     assert_equal(silo.play(Study(tmp_path, [1]), "lightning", "interval-over-epochs"), silo.model)
-    assert (len(silo.steps), len(silo.losses), silo.remarks) == (3, 3, {"capped"})
+    assert (len(silo.steps), len(silo.losses), silo.remarks, silo.planned_rounds) == (3, 3, set(), 6)
 
 
 def test_a_round_whose_steps_a_scaler_has_skipped_is_no_mistake(tmp_path: Path) -> None:

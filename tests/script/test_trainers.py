@@ -95,7 +95,7 @@ def test_a_deadline_shortens_only_its_round(
 def test_the_cap_ends_the_training_with_the_global_model(study: Study, framework: str, features: str) -> None:
     silo = PlayedSilo(total=2)
     assert_equal(silo.play(study, framework, features), silo.model)
-    assert (len(silo.steps), silo.remarks) == (2, {"capped"})
+    assert (len(silo.steps), silo.was_cut_short, silo.planned_rounds) == (2, True, 6)
 
 
 @pytest.mark.parametrize("framework", ["lightning", "keras"])

@@ -10,7 +10,6 @@ spec:
     args: [--part, "{part}", --of, "3"]
     config: {part: 1}
   rounds:
-    total: 10
     timeoutSeconds: 120
   metrics:
     - {name: accuracy, min: 0, max: 1}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 
 from umbel.common.contracts.absence_timeout import patience_seconds
+from umbel.common.contracts.script_length import UNCAPPED
 from umbel.manifest import strategies
 from umbel.manifest.checks.consistency import check, released
 from umbel.manifest.checks.privacy_conflicts import MEMBER
@@ -108,7 +109,7 @@ def _evaluation(spec: Spec) -> Evaluation:
 
 
 def _rounds(spec: Spec) -> Rounds:
-    rounds = spec.rounds
+    rounds = spec.rounds.assuming(total=UNCAPPED) if spec.is_uncapped else spec.rounds
     updates = rounds.updates or usual_updates(spec, len(spec.quorum_silos)) or None
     quorum = rounds.quorum
     if quorum is None and updates is not None:

@@ -74,6 +74,10 @@ class Engine:
         self._wake = None
         return state.actions
 
+    def note_script_rounds(self, rounds: int) -> None:
+        """Notes the length of the script's loop on the sample, which only the job's status uses."""
+        self._state.saved.script_rounds = rounds
+
     def note_model_request(self, silo: str) -> None:
         """Notes that a member has accepted its task. No transition can follow, so this skips the cost of an event."""
         self._state.membership.confirm_task(silo)

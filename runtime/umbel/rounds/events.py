@@ -167,6 +167,7 @@ class Declined:
 
     Attributes:
         reason: A name of the protocol's DeclineReason, or NO_MASKS.
+        cut_short: The job's end has ended the loop of the silo's script.
     """
 
     silo: str
@@ -174,6 +175,7 @@ class Declined:
     attempt: int
     evaluation: bool
     reason: str
+    cut_short: bool = False
 
 
 @value

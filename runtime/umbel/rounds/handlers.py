@@ -280,6 +280,7 @@ def _close_declined_task(state: State, event: ev.Declined) -> bool:
     if attempt is not None:
         is_late_report = event.reason == LATE_REPORT
         state.saved.late_report |= is_late_report
+        state.saved.cut_short |= event.cut_short and state.settings.has_script
         attempt.finish(event.silo, MemberProgress.DECLINED, DONE if is_late_report else event.reason)
     return attempt is not None
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from umbel.common.contracts import job_states
 from umbel.privacy.noise import MAX_PARTICIPATIONS
-from umbel.rounds import extension, preflight, queued_silos, reasons, transitions
+from umbel.rounds import extension, preflight, queued_silos, reasons, scripts, transitions
 from umbel.rounds.state import Phase, State
 from umbel.rounds.warnings import (
     DEADLINE_TOO_NEAR,
@@ -17,7 +17,9 @@ from umbel.rounds.warnings import (
     NO_CLOSING_ROUND,
     POOL_TOO_SMALL,
     REPORT_AFTER_LOOP,
+    SCRIPT_CUT_SHORT,
     SILOS_MISSING,
+    describe_cut_short,
     describe_lost_epochs,
     describe_withheld,
     late_evaluation_warnings,
@@ -39,6 +41,7 @@ class View:
     Attributes:
         phase: Gathering, Training, Closing, Evaluating, Releasing, Suspended, Complete or Failed.
         round: The round that is open, is being evaluated or released, or comes next.
+        total: See `scripts.find_shown_total`.
         seconds_left: The time until the deadline of the training or evaluation, without an extension that has not
             begun. None in other phases, and while only queued or absent silos hold it open.
         seconds_to_end: The time until round ``total`` is done at the measured pace, or None if unknown. A script or
@@ -48,7 +51,7 @@ class View:
     phase: str
     round: int
     attempt: int
-    total: int
+    total: int | None
     invited: int
     connected: int
     members: int
@@ -83,7 +86,7 @@ def view_of(state: State, now: float) -> View:
         phase=_phase(state),
         round=round,
         attempt=attempt,
-        total=state.settings.total,
+        total=scripts.find_shown_total(state),
         invited=invited,
         connected=state.membership.connected_count(),
         members=state.membership.member_count(),
@@ -107,10 +110,11 @@ def view_of(state: State, now: float) -> View:
 def _estimate_seconds_to_end(state: State, now: float) -> float | None:
     saved = state.saved
     pace = saved.pace.seconds_per_round
-    if pace is None or saved.outcome or state.settings.suspended:
+    total = scripts.find_shown_total(state)
+    if pace is None or total is None or saved.outcome or state.settings.suspended:
         return None
     # A round's time includes its evaluation, so a committed round counts until it is released.
-    rounds_left = max(0, state.settings.total - saved.committed + saved.awaiting)
+    rounds_left = max(0, total - saved.committed + saved.awaiting)
     # The time that a silo has spent in a queue says nothing about the rest of its wait, so none of it is subtracted.
     in_queues = rounds_left * saved.pace.queue_seconds / max(1, saved.committed - saved.inherited)
     if state.round_opened_at is None:
@@ -153,6 +157,8 @@ def _collect_warnings(state: State) -> dict[str, str]:
         warnings[SILOS_MISSING] = f"the results lack {count}, which did not complete the evaluation"
     if saved.late_report:
         warnings[REPORT_AFTER_LOOP] = NO_CLOSING_ROUND
+    if saved.cut_short and saved.reason == reasons.ALL_ROUNDS_COMMITTED:
+        warnings[SCRIPT_CUT_SHORT] = describe_cut_short(settings.total)
     if saved.lost_rounds:
         warnings[EPOCHS_LOST] = describe_lost_epochs(saved.lost_rounds)
     seconds_to_end = _estimate_seconds_to_end(state, state.now)
@@ -163,7 +169,7 @@ def _collect_warnings(state: State) -> dict[str, str]:
         unless = ", unless it stops early" if may_end_early else ""
         warnings[DEADLINE_TOO_NEAR] = (
             f"spec.activeDeadlineSeconds: at the measured pace, the job fails after {settings.active_deadline:.0f} s "
-            f"and before round {settings.total}{unless}; raise it"
+            f"and before round {scripts.find_shown_total(state)}{unless}; raise it"
         )
     return warnings
 

@@ -70,7 +70,7 @@ class PlainPresenter(QuietPresenter):
 
     def show(self, status: Status) -> None:
         for record in self._rounds.new(status):
-            if status.total or record.round or record.evaluate:  # test silos' results follow the job's outcome
+            if status.total != 0 or record.round or record.evaluate:  # test silos' results follow the job's outcome
                 click.echo(line(record, status))
         step = (status.round, status.attempt, status.phase, status.reason == EXTENDED)
         if step != self._open_step:
@@ -78,7 +78,7 @@ class PlainPresenter(QuietPresenter):
             self._message_due = self._clock() + LONG_SECONDS
         if status.deadline is not None and self._clock() >= self._message_due:
             self._message_due = math.inf
-            step_name = f"{status.phase.lower()} in round {status.round}" if status.total else "evaluating"
+            step_name = f"{status.phase.lower()} in round {status.round}" if status.total != 0 else "evaluating"
             extension = f"{status.message}; " if status.reason == EXTENDED else ""
             self.note(f"{step_name}: {extension}{status.times_left}")
 
@@ -114,9 +114,14 @@ class NewRounds:
                 yield record
 
 
+def _name_round(number: int, total: int | None) -> str:
+    """A script may have more rounds than its loop has on the sample."""
+    return f"round {number}/{total}" if total and number <= total else f"round {number}"
+
+
 def line(record: Record, status: Status) -> str:
     """Returns a line like ``round 3/20   10/10 updates   loss 0.31   accuracy 0.94``."""
-    head = f"round {record.round}/{status.total}   {_updates(record)} updates{_shortfalls(record)}"
+    head = f"{_name_round(record.round, status.total)}   {_updates(record)} updates{_shortfalls(record)}"
     parts = [
         "initial model" if record is status.initial else head,
         *(f"{name} {value:.4g}{_noise(record, name)}" for name, value in labelled(record).items()),
@@ -189,7 +194,7 @@ class TerminalPresenter:
 
 
 def render(job: str, status: Status) -> RenderableType:
-    if not (status.total or status.round):  # an evaluation job has no rounds to show
+    if status.total == 0 and not status.round:  # an evaluation job has no rounds to show
         return _title(job, status)
     return Group(_head(job, status), Text(), _table(status))
 
@@ -203,7 +208,8 @@ def _head(job: str, status: Status) -> RenderableType:
     done = max((r.round for r in status.history if r.committed), default=0)
     bar = Table.grid(padding=(0, 2))
     total = status.round if status.phase == job_states.COMPLETE else status.total
-    bar.add_row(f"round {status.round}/{total}", ProgressBar(total=max(1, total), completed=done, width=40))
+    length = None if total is None else max(1, total)
+    bar.add_row(_name_round(status.round, total), ProgressBar(total=length, completed=done, width=40))
     # How many updates are in is not shown, because that would publish when the slowest silo has sent its own.
     connected = f"{status.connected}/{status.members} connected" if status.members else ""
     invited = "" if status.invited is None else f"{status.invited} invited"

@@ -79,7 +79,7 @@ def read_report(run: RunDirectory, job: FederatedJob, energy: Path | None) -> re
         job=job.metadata.name,
         outcome=run.facts.outcome,
         reason=without_silos(run.facts.reason) + (f": {RESUMED}" if run.facts.resumed else ""),
-        total=job.spec.rounds.total,
+        total=job.spec.round_cap,
         settings=described,
         records=records.read(run.history),
         initial=records.read_initial(run.initial_evaluation),

@@ -14,6 +14,7 @@ from typing import Any
 
 from aiohttp import web
 
+from umbel.common.contracts.script_length import UNCAPPED
 from umbel.job import JobError
 from umbel.manifest.changes import EDIT_BOUNDS
 from umbel.manifest.fields.rounds import MAX_SILOS
@@ -216,6 +217,8 @@ def edits_of(body: Any) -> tuple[dict[str, float], str | None]:
     for name, value in numbers.items():
         if name in ("gatherSeconds", "evaluationTimeoutSeconds") and value is None:
             numbers[name] = UNSET
+            continue
+        if name == "total" and value == UNCAPPED:
             continue
         low, high = EDIT_BOUNDS[name]
         types, kind = ((int, float), "a number") if name == "graceSeconds" else ((int,), "an integer")

@@ -21,6 +21,7 @@ from umbel.aggregation.accumulator import BLOCK
 from umbel.aggregation.checks import is_finite
 from umbel.common.contracts import exit_codes
 from umbel.common.contracts.protocol_features import COLUMNS
+from umbel.common.contracts.script_length import SCRIPT_ROUNDS
 from umbel.errors import UmbelError
 from umbel.job import FederatedJob
 from umbel.manifest import strategies
@@ -77,6 +78,7 @@ class LoadedModel:
         tied: The app's groups of names that refer to one tensor.
         all_names: All of the app's tensor names, including private ones. Empty if its library has compared the names.
         expected: Whether the app's library expects every tensor of the file, even the tensors that it does not use.
+        script_rounds: The rounds of the script's loop on the sample, or 0 if they are unknown.
     """
 
     arrays: Mapping[str, Array]
@@ -98,6 +100,7 @@ class LoadedModel:
     settings: str = ""  # as in `Layout`
     modules: Sequence[str] = ()  # the files in the job's folder that the app has imported
     script_frozen: ScriptFrozen = field(default_factory=ScriptFrozen)
+    script_rounds: int = 0
 
     def layout(self, names: Iterable[str]) -> Layout:
         """Returns the job's layout of these tensors. Packing converts them, so no second model is held in memory."""
@@ -161,7 +164,7 @@ async def initial_model(
             return model
         if not app.script_frozen.send_frozen:
             model = _without_frozen(model, app)
-        return replace(model, script_frozen=app.script_frozen)
+        return replace(model, script_frozen=app.script_frozen, script_rounds=app.script_rounds)
 
 
 def _without_frozen(model: LoadedModel, app: LoadedModel) -> LoadedModel:
@@ -468,7 +471,9 @@ def read_safetensors(path: Path) -> LoadedModel:
     file_model = replace(
         file_model, expected=metadata.get("umbel.expected") == "true", of_script=metadata.get(OF_SCRIPT, "")
     )
-    file_model = replace(file_model, script_frozen=ScriptFrozen.read(metadata))
+    file_model = replace(
+        file_model, script_frozen=ScriptFrozen.read(metadata), script_rounds=int(metadata.get(SCRIPT_ROUNDS, 0))
+    )
     return replace(file_model, columns=names.features) if COLUMNS in metadata else file_model
 
 

@@ -120,6 +120,8 @@ class JobServer:
         self._settings = job.spec.settings()  # the operator adds those of silos that join later
         self._records = self._model_records(model)
         self._driver = self._engine_driver(model, best, epoch)
+        if start.script_rounds is not None:
+            self._driver.engine.note_script_rounds(start.script_rounds)
         self._control = OperatorControl(self._driver, self._publication, self._settings, log, self._sessions.waker)
         self._ended_before = self._driver.engine.view(time.monotonic()).phase in job_states.ENDED
         silos.restore_final(options.state, ended=self._ended_before)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -43,6 +43,7 @@ class StartingState:
         skipped: The names of newer checkpoints that are damaged.
         spool: The job's spool, if it has one. ``model`` is then a mapped file in the spool.
         modules: As in `LoadedModel`. Empty if the app was not called.
+        script_rounds: As in `LoadedModel`. None if the job resumes from a checkpoint of its own.
     """
 
     store: CheckpointStore
@@ -56,6 +57,7 @@ class StartingState:
     skipped: tuple[str, ...] = ()
     spool: SpoolFolder | None = None
     modules: Sequence[str] = ()
+    script_rounds: int | None = None
 
 
 async def starting_state(
@@ -74,11 +76,13 @@ async def starting_state(
     loaded = store.load(mapped=spool is not None)
     skipped = loaded.skipped if loaded else ()
     modules: Sequence[str] = ()
+    script_rounds = None
     if loaded is None and job.spec.continue_from is not None:
         earlier = earlier_job.last_checkpoint(job)
         initial = await _initial_state(job, store, paths=paths, folders=folders, spool=spool, earlier=earlier[0].layout)
         initial_layout = initial.down
         modules = initial.modules
+        script_rounds = initial.script_rounds
         del initial  # which frees its model
         earlier_job.take_over(job, initial_layout, *earlier, store)
         skipped = earlier[0].skipped
@@ -102,6 +106,7 @@ async def starting_state(
             skipped=skipped,
             spool=spool,
             modules=modules,
+            script_rounds=script_rounds,
         )
     return await _initial_state(job, store, paths, folders, spool)
 
@@ -131,7 +136,8 @@ async def _initial_state(
     model = spool.mapped(down.nbytes) if spool else down.empty()
     down.pack({t.name: arrays[t.name] for t in down.tensors}, model)
     state = first_state(initial.columns)
-    return StartingState(store, down, down.update_layout(), model, state=state, spool=spool, modules=initial.modules)
+    start = StartingState(store, down, down.update_layout(), model, state=state, spool=spool)
+    return replace(start, modules=initial.modules, script_rounds=initial.script_rounds)
 
 
 def _in_precision_of(earlier: Layout, initial: LoadedModel, local: Iterable[str]) -> LoadedModel:

@@ -72,6 +72,8 @@ def create_simulator(
     own_private = _make_own_private(app, plan) if private else {}
     layout = loaded_model.layout(sorted(shared))  # in a server's order
     model = _pack_arrays(layout, shared)
+    if isinstance(app, ScriptClient):
+        plan = replace(plan, script_rounds=app.sample_rounds or 0)
     if plan.silos or plan.settings.client_state.folders:
         plan = replace(plan, folder=folder / "silos")
 

@@ -112,6 +112,7 @@ class Simulator:
     def _coordinate(self, saved: Mapping[str, Any]) -> None:
         self._coordinator = self._coordinator_of(saved=saved)
         self._engine = self._coordinator.engine
+        self._engine.note_script_rounds(self.clients.plan.script_rounds)
         self._feed = self._coordinator.handle
         self._answers = AnswerHandler(
             coordinator=self._coordinator,

@@ -51,11 +51,12 @@ def timeout_warnings(job: FederatedJob, transfers: Transfers, link: float) -> It
     evaluation = job.spec.evaluation
     training = transfers.seconds(link) if rounds.total else 0
     first_training = training + transfers.first_extra / link if rounds.total else 0
+    fewest_rounds = 1 if job.spec.is_uncapped else rounds.total
     evaluating = transfers.exact / link if evaluation.every_rounds else 0
     for setting, allowed, needed, work in (
         ("spec.rounds.timeoutSeconds", longest_round_seconds(job.spec), first_training, "training"),
         ("spec.evaluation.timeoutSeconds", longest_evaluation_seconds(job.spec), evaluating, "evaluating"),
-        ("spec.activeDeadlineSeconds", job.spec.active_deadline_seconds, rounds.total * training, "all training"),
+        ("spec.activeDeadlineSeconds", job.spec.active_deadline_seconds, fewest_rounds * training, "all training"),
     ):
         if needed >= allowed:
             fault = f"{allowed} s is not enough for the transfers at {8 * link / 1e6:g} Mbit/s"

@@ -325,12 +325,13 @@ class Heartbeat(_message.Message):
     def __init__(self) -> None: ...
 
 class Decline(_message.Message):
-    __slots__ = ("round", "attempt", "phase", "reason", "after_loop", "late_report", "failure")
+    __slots__ = ("round", "attempt", "phase", "reason", "after_loop", "cut_short", "late_report", "failure")
     ROUND_FIELD_NUMBER: _ClassVar[int]
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     PHASE_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     AFTER_LOOP_FIELD_NUMBER: _ClassVar[int]
+    CUT_SHORT_FIELD_NUMBER: _ClassVar[int]
     LATE_REPORT_FIELD_NUMBER: _ClassVar[int]
     FAILURE_FIELD_NUMBER: _ClassVar[int]
     round: int
@@ -338,9 +339,10 @@ class Decline(_message.Message):
     phase: Phase
     reason: DeclineReason
     after_loop: bool
+    cut_short: bool
     late_report: bool
     failure: Failure
-    def __init__(self, round: _Optional[int] = ..., attempt: _Optional[int] = ..., phase: _Optional[_Union[Phase, str]] = ..., reason: _Optional[_Union[DeclineReason, str]] = ..., after_loop: bool = ..., late_report: bool = ..., failure: _Optional[_Union[Failure, _Mapping]] = ...) -> None: ...
+    def __init__(self, round: _Optional[int] = ..., attempt: _Optional[int] = ..., phase: _Optional[_Union[Phase, str]] = ..., reason: _Optional[_Union[DeclineReason, str]] = ..., after_loop: bool = ..., cut_short: bool = ..., late_report: bool = ..., failure: _Optional[_Union[Failure, _Mapping]] = ...) -> None: ...
 
 class Stored(_message.Message):
     __slots__ = ("files_not_kept",)

@@ -89,14 +89,14 @@ settings = {
     "limit": {"limit_train_batches": 2},
     "mixed": {"precision": "bf16-mixed"},
     "scaler": {"plugins": pl.plugins.MixedPrecision("16-mixed", "cpu", torch.amp.GradScaler("cpu", 2.0**22))},
+    "endless": {"max_epochs": -1},
     "reload": {"reload_dataloaders_every_n_epochs": 1},
     "uncounted": {"limit_val_batches": 1},
 }
 quiet = dict.fromkeys(("logger", "enable_checkpointing", "enable_progress_bar", "enable_model_summary"), False)
 trainer = pl.Trainer(
-    max_epochs=6,
     callbacks=[callback for name, callback in callbacks.items() if name in features],
-    **{key: value for name in features for key, value in settings.get(name, {}).items()},
+    **{"max_epochs": 6} | {key: value for name in features for key, value in settings.get(name, {}).items()},
     **quiet,
 )
 script.attach(trainer, examples=32 if "stream" in features else None, send_frozen="local" not in features)

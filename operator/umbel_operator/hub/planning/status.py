@@ -521,16 +521,23 @@ def _round(job: FederatedJob, answer: Mapping[str, Any], before: Mapping[str, An
             "attempt": 0,
             "progress": f"{questions} question" + ("s" if questions != 1 else ""),
         }
-    total = job.spec.rounds.total
+    total = job.spec.round_cap
     if not answer:
-        progress = f"{before.get('number', 0)}/{total}"
-        return {"number": 0, "attempt": 0, **before, "total": total, "progress": progress}
+        return _with_progress({"number": 0, "attempt": 0, **before}, before.get("total") if total is None else total)
     history = answer["history"]
     number = _committed(answer, before.get("number", 0))
     if answer["phase"] == reasons.COMPLETE:  # a script, or stopWhen, may end before spec.rounds.total
         total = number
+    elif total is None:  # the length of the script's loop, as far as the server knows it
+        total = answer.get("total")
     attempt = history[-1]["attempt"] if history else 0
-    return {"number": number, "total": total, "attempt": attempt, "progress": f"{number}/{total}"}
+    return _with_progress({"number": number, "attempt": attempt}, total)
+
+
+def _with_progress(rounds: Object, total: int | None) -> Object:
+    if total is None:
+        return {**rounds, "progress": str(rounds["number"])}
+    return {**rounds, "total": total, "progress": f"{rounds['number']}/{total}"}
 
 
 def _committed(answer: Mapping[str, Any], otherwise: int) -> int:

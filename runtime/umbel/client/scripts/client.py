@@ -26,7 +26,9 @@ from umbel.client.scripts.start import ScriptStart, SharedModel
 from umbel.client.storage import checkpoints
 from umbel.client.storage.tensor_files import DamagedState
 from umbel.common.contracts import failure_report
+from umbel.common.contracts.failure_codes import UNKNOWN_LOOP_LENGTH
 from umbel.common.contracts.script_command import DATA, ScriptCommand
+from umbel.common.contracts.script_length import UNCAPPED
 from umbel.core.caller import NARROWED
 from umbel.manifest import strategies
 from umbel.manifest.traits import Trait
@@ -57,6 +59,7 @@ from umbel.sdk.api import (
     Unsuitable,
     Unsupported,
     Update,
+    WrongResult,
 )
 from umbel.sdk.call import ScriptJob
 from umbel.sdk.context import Context, call_of, changed
@@ -203,8 +206,9 @@ class ScriptClient(Client):
         """Checks that the job's strategy can train the model that `initial` has returned.
 
         Raises:
-            Unsuitable: The strategy needs a torch module, and the script has none.
+            Unsuitable: The strategy needs a torch module, and the script has none. Or nothing ends its loop.
         """
+        _check_length(self.sample_rounds, job)
         if _needs_optimizer_hooks(job) and self._initial.addresses is None:
             raise Unsuitable(f"spec.app.script: {job.strategy} needs a torch module; use FedAvg, or `federate`")
 
@@ -375,6 +379,7 @@ class ScriptClient(Client):
             task, local_parameters=_get_job(ctx).local_parameters, starts_from_file=_get_job(ctx).starts_from_file
         )
         if task.kind == "train":
+            _check_length(process.started.rounds, ctx)
             self._last_training = (task.round, task.digest)
         # A real silo's script reads the model from shared memory. Only the other tensors go through the pipe.
         shared = {tensor.name for tensor in self.shared.layout.tensors} if self.shared else ()
@@ -531,6 +536,12 @@ def _is_plain_mean(ctx: Context) -> bool:
     """Whether the next model is the weighted mean of the silos' weights."""
     whole_step = ctx.strategy_parameters.get("serverLearningRate", 1) == 1
     return strategies.has(ctx.strategy, Trait.PLAIN_MEAN) and whole_step and not _get_job(ctx).keeps_residuals
+
+
+def _check_length(rounds: int | None, ctx: Context) -> None:
+    """Raises WrongResult if neither the script's loop nor the job has a known end."""
+    if rounds is None and ctx.rounds == UNCAPPED:
+        raise WrongResult(UNKNOWN_LOOP_LENGTH)
 
 
 def _check_model(started: LoopReached, job: ScriptJob, shapes: Mapping[str, tuple[int, ...]]) -> None:

@@ -175,6 +175,12 @@ MONITORED_WITHHELD: Final = _define(
 
 # ---- the length of a script
 
+UNKNOWN_LOOP_LENGTH = _define(
+    "UnknownLoopLength",
+    "the script's loop has no known length, as with a generator or a trainer without a maximum of epochs or steps",
+    "set spec.rounds.total",
+)
+
 # ---- frameworks
 
 TRAINING_STATE_LOST: Final = _define(

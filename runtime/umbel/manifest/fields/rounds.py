@@ -57,7 +57,8 @@ class Rounds(PartWithUnset):
         json_schema_extra=stays_unset,
         ge=0,
         le=100_000,
-        description="Number of rounds to commit. With 0, the job only evaluates the initial model. Default: 50.",
+        description="Number of rounds to commit. With 0, the job only evaluates the initial model. For a script it "
+        "is a cap, which is required if the length of its loop is unknown. Default: 50; no cap for a script.",
     )
     mode: Literal["Synchronous", "Buffered"] = Field(
         default="Synchronous",

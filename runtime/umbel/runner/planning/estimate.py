@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from umbel.common.contracts.failure_report import describe_end
+from umbel.common.contracts.script_length import SCRIPT_ROUNDS, expected_total
 from umbel.common.processes.popen import running_module
 from umbel.errors import CliError
 from umbel.job import FederatedJob
@@ -39,6 +40,7 @@ class ModelSize:
     layout: Layout
     stays: int = 0
     script_frozen: ScriptFrozen = field(default_factory=ScriptFrozen)
+    script_rounds: int = 0  # on the sample; 0 if unknown
 
 
 def model_size(job: FederatedJob, folder: Path) -> ModelSize | None:
@@ -79,7 +81,7 @@ def _size_of_checkpoint(job: FederatedJob, folder: Path) -> ModelSize | None:
     try:
         found = asyncio.run(initial_model(job, [str(folder)], [folder], check=True))
         layout = found.layout(found.arrays).without(job.spec.model.local_parameters)
-        return ModelSize(layout, script_frozen=found.script_frozen)
+        return ModelSize(layout, script_frozen=found.script_frozen, script_rounds=found.script_rounds)
     except (InitialModelError, ModelUriError, LayoutError) as error:
         raise CliError(str(error)) from None
 
@@ -91,7 +93,8 @@ def measure(file: Path) -> ModelSize:
     metadata = header.pop("__metadata__", {})
     buffers = set(json.loads(metadata.get("buffers", "[]")))
     layout = Layout.build((name, NAMES[t["dtype"]], tuple(t["shape"]), name in buffers) for name, t in header.items())
-    return ModelSize(layout, int(metadata.get("stays", 0)), ScriptFrozen.read(metadata))
+    stays, script_rounds = (int(metadata.get(key, 0)) for key in ("stays", SCRIPT_ROUNDS))
+    return ModelSize(layout, stays, ScriptFrozen.read(metadata), script_rounds)
 
 
 def estimate(job: FederatedJob, size: ModelSize | None, link: float | None = None, ranks: int = 0) -> Iterator[str]:
@@ -127,7 +130,9 @@ def estimate(job: FederatedJob, size: ModelSize | None, link: float | None = Non
         if evaluation.initial:
             every = f"before round 1 and {every}"
         yield f"    evaluation {every}: at most {in_seconds(longest_evaluation_seconds(job.spec))}"
-    yield f"  the whole job: {rounds.total} rounds, at most {in_seconds(job.spec.active_deadline_seconds)}"
+    total = expected_total(rounds.total, size.script_rounds if size else 0)
+    length = "as many rounds as the script has" if total is None else f"{total} rounds"
+    yield f"  the whole job: {length}, at most {in_seconds(job.spec.active_deadline_seconds)}"
     if needs is not None:
         yield from _resources(job, needs, link or SLOW_LINK, ranks or most_ranks(job))
 

@@ -57,6 +57,7 @@ def run_training(run: TrainerRun, model: Any, package: str, fit: Callable[..., A
         *user_callbacks,
         keras.callbacks.LambdaCallback(on_epoch_end=metrics.check_pooled),
     ]
+    run.planned_rounds = max(0, call.get("epochs", 1) - call.get("initial_epoch", 0))
     if run.resumed:
         call["initial_epoch"] = int(run.resumed.read_text())
     history = fit(**call)
