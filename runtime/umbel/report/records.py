@@ -287,11 +287,11 @@ def final(records: Sequence[Record]) -> Mapping[str, float]:
 
 
 def until_restored(records: Sequence[Record]) -> tuple[int, Sequence[Record]]:
-    """If a closing round without an evaluation has gone back to an earlier model, returns that model's round and the
-    records up to it, whose `final` metrics are then the job's. Otherwise returns 0 and all records."""
+    """Returns the earlier round to whose model a closing round has gone back, or 0, and the records whose `final`
+    metrics are the job's. These end with that earlier round if the closing round has no evaluation."""
     restored = next((record.restored_round for record in reversed(records) if record.committed), 0)
     if not restored or final(records):
-        return 0, records
+        return restored, records
     return restored, [record for record in records if record.round <= restored]
 
 

@@ -161,12 +161,6 @@ EPOCHS_REPEATED: Final = _define(
     "auto_find_batch_size has restarted the training after a round was sent, so a silo would repeat its epochs",
     "set a per_device_train_batch_size that fits",
 )
-MONITORED_NOT_POOLED: Final = _define(
-    "MonitoredMetricNotPooled",
-    "the trainer monitors a metric that a Keras callback sets too late to be pooled, so the silos would make different "
-    "decisions",
-    "compute it with umbel.keras.ComputeMetrics",
-)
 MONITORED_WITHHELD: Final = _define(
     "MonitoredMetricWithheld",
     "the trainer monitors a metric that the job has withheld, so it would stop, schedule or choose by NaN",
