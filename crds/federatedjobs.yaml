@@ -1638,7 +1638,8 @@ spec:
                               minLength: 1
                               maxLength: 2048
                             family:
-                              description: 'Default: Binomial if the response has levels, otherwise Gaussian.'
+                              description: 'Default: Binomial if the response has levels, otherwise Gaussian.
+                                Required for a response of the numbers 0 and 1.'
                               type: string
                               enum: [Gaussian, Binomial, Poisson]
                             weights:
@@ -1652,7 +1653,8 @@ spec:
                               minLength: 1
                               maxLength: 128
                             robust:
-                              description: 'Report robust (sandwich, HC0) standard errors. Default: false.'
+                              description: 'Report robust (sandwich, HC0) standard errors. Default: true
+                                if it has weights.'
                               type: boolean
                             adjustForSilo:
                               description: Each silo fits its own intercept, and keeps it.

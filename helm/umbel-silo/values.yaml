@@ -96,7 +96,7 @@ site: {}
   # datasets.NAME.table.dateFormat: The format of all dates that are text or plain numbers, like %d%m%Y. By default it
   #   is detected.
   # datasets.NAME.table.timeZone: The zone, like Europe/Berlin, in which timestamps that have a zone or an offset get
-  #   their days. Default: the zone or offset that the file has, which is often UTC.
+  #   their days. A job that reads such timestamps as dates needs it.
   # datasets.NAME.table.encoding: The encoding of a text file. UTF-8, UTF-16 and Windows-1252 are detected.
   # datasets.NAME.table.sheet: The sheet of a workbook. By default it is the only one that has the columns.
   # datasets.NAME.table.lastRow: The number of the row with the last record. The rows below are ignored.

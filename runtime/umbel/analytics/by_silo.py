@@ -15,10 +15,12 @@ from typing import Any, NamedTuple
 import numpy as np
 from scipy.special import chdtrc
 
+from umbel.analytics.models.glm_questions import GlmSpec
+from umbel.analytics.models.student import FREEDOM, SIGNIFICANT, residual_freedom
 from umbel.analytics.report.digits import error_slack
 from umbel.analytics.report.model_terms import ModelTerms
 from umbel.analytics.rounded import describe, models
-from umbel.analytics.rounded.numbers import SIGNIFICANT, rounding_variance, wald
+from umbel.analytics.rounded.numbers import rounding_variance, wald
 from umbel.analytics.rows import Floats, analysis_of, step_of
 from umbel.core.questions.in_process import run_in_process
 from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival
@@ -94,7 +96,9 @@ def _run_step_alone(app: object, ctx: QuestionContext, index: int) -> dict[str, 
         if isinstance(step, Describe):
             return describe.describe(silos, context, analysis, index, step)
         if isinstance(step, Glm):
-            return models.glm(silos, context, analysis, index, step)
+            # The pooled rows have decided the family, although this silo may have only zeros and ones.
+            declared = step.model_copy(update={"family": GlmSpec(analysis, step).family})
+            return models.glm(silos, context, analysis, index, declared)
         assert isinstance(step, Survival)
         return models.cox(silos, context, analysis, index, step)
 
@@ -121,26 +125,38 @@ def add_estimates_by_silo(silos: Silos, names: Sequence[str], steps: Sequence[di
         payload = {"silos": list(names), "terms": list(pooled), "references": result.get("references", {})}
         values = silos.sum("own_estimates", step=index, **payload)["values"]  # by silo, term and field of `_Estimate`
         result["bySilo"] = [
-            _compare_silos(term, pooled[term], names, by_silo)
+            _compare_silos(result, term, pooled[term], names, by_silo)
             for term, by_silo in zip(pooled, values.swapaxes(0, 1), strict=True)
         ]
 
 
-def _compare_silos(term: str, pooled: _Estimate, names: Sequence[str], by_silo: Floats) -> dict[str, Any]:
+def _compare_silos(
+    result: Mapping[str, Any], term: str, pooled: _Estimate, names: Sequence[str], by_silo: Floats
+) -> dict[str, Any]:
     silos = []
     for name, (value, error, rows, step) in zip(names, by_silo, strict=True):
         estimate = _Estimate(value, error, int(rows), step) if rows else SUPPRESSED
-        silos.append({"silo": name} | _to_row(estimate))
+        silos.append({"silo": name} | _to_row(estimate, _count_freedom(result, int(rows))))
     values, errors, _, steps = by_silo.T
     measures = heterogeneity(names, values, errors, steps)
-    return {"term": term, "all": _to_row(pooled), "silos": silos, "heterogeneity": measures}
+    freedom = result.get(FREEDOM) if "coefficients" in result else _count_freedom(result, pooled.rows)
+    return {"term": term, "all": _to_row(pooled, freedom), "silos": silos, "heterogeneity": measures}
 
 
-def _to_row(estimate: _Estimate) -> dict[str, Any]:
+def _count_freedom(result: Mapping[str, Any], rows: int | None) -> int | None:
+    """Returns the degrees of freedom of a mean or a coefficient from this many rows, or None if t does not apply."""
+    if not rows or result.get("repeated"):
+        return None
+    if "coefficients" not in result:
+        return max(1, rows - 1)
+    return residual_freedom(result, rows, silos=1) if FREEDOM in result else None
+
+
+def _to_row(estimate: _Estimate, freedom: int | None) -> dict[str, Any]:
     value, error, rows, step = estimate
     row = {"rows": rows, "estimate": value, "standardError": error, "low": None, "high": None, "step": step}
     if value is not None and error is not None:
-        interval = wald(value, step, error)
+        interval = wald(value, step, error, freedom)
         row |= {"low": interval["low"], "high": interval["high"]}
     return row
 

@@ -28,7 +28,7 @@ from umbel.core.silo_state import USER, State
 from umbel.core.task_batch import Bytes, FailedCall, JoinedJob, Measurement, TaskBatch, TrainedBatch, row
 from umbel.core.training_notes import collect_notes
 from umbel.core.working_copy import WorkingCopy, kept_arrays
-from umbel.sdk import reported_metrics
+from umbel.sdk import reported_metrics, table_reads
 from umbel.sdk.api import Client, Done, Evaluation, ReturnError, Unsuitable, Update, WrongResult
 from umbel.sdk.call import Call
 from umbel.sdk.call_report import CallReport
@@ -150,6 +150,7 @@ class Caller(ABC):
                 raise Unfinished(NO_STEP_IN_TIME) from error
             raise
         counter.close()
+        table_reads.require_local_values_applied(context)
         self.forward_remarks(silo, counter.report)
         if not self.follows:
             self._store_update(update, context, batch, index, trained)
@@ -270,7 +271,9 @@ class Caller(ABC):
         app = self.client(silo)
         seed_each(*seeds)
         counter = self.make_counter(1.0)
-        evaluation = app.evaluate(*self.make_arguments(batch, index, counter))
+        parameters, context = self.make_arguments(batch, index, counter)
+        evaluation = app.evaluate(parameters, context)
+        table_reads.require_local_values_applied(context)
         for remark in counter.report.remarks:
             if remark.code is not None:
                 self.handle_remark(silo, MODEL, remark)

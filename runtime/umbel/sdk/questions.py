@@ -293,6 +293,7 @@ class ProgramContext:
     min_cohort: int = 3
     state: dict[str, Any] = field(default_factory=dict, repr=False)
     named_silos: Sequence[str] = ()
+    _is_new_job: bool = field(default=True, repr=False)
 
     def save(self, state: Mapping[str, Any]) -> None:
         """Replaces `state`, stores it for a restart, and empties the journal.
@@ -344,3 +345,8 @@ class ProgramContext:
 
 
 Program = Callable[[Silos, ProgramContext], Mapping[str, Any]]
+
+
+def is_new_job(ctx: ProgramContext) -> bool:
+    """Is `umbel.manifest.migration.is_new` for a program. A resumed analysis keeps the methods with which it began."""
+    return ctx._is_new_job

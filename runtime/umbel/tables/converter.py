@@ -66,12 +66,12 @@ class Converter:
                 self._similar.setdefault(number, set()).add(index)
         self._date_order: str | None = None
         self._date_format: str | None = None
-        self.clock = Clock()
+        self.clock = Clock(column.source)
         self._words = YES_NO if any(isinstance(level, bool) for level in column.declared) else TRUTH
 
     def choose_date_notation(self, settings: TableSettings, column: Iterable[Cells], *, is_iso: bool) -> None:
         """Takes the format or the order of day and month from the site's settings, or else from the whole column."""
-        self.clock = Clock(settings.time_zone)
+        self.clock = Clock(self._column.source, settings.time_zone)
         if is_iso:
             return
         self._date_format = settings.date_format
@@ -172,7 +172,7 @@ class Converter:
         found = date_readings(str(DAY_ZERO) if text == "00:00:00" else text)  # as Excel's formats give that day
         if not found:
             remedy = "correct it, list it in `missing`, or set `dateFormat` if it has a day and a four-digit year"
-            raise _BadCell("NotADate", f"is not a date like 2020-01-31 or 31.01.2020; {remedy}{self._hint_at_zone()}")
+            raise _BadCell("NotADate", f"is not a date like 2020-01-31 or 31.01.2020; {remedy}")
         if {*found.values()} <= self._missing_dates:  # a code need not have the column's order of day and month
             return math.nan
         if DAY_ZERO in found.values():
@@ -194,15 +194,8 @@ class Converter:
             return math.nan
         if date.year not in REAL_YEARS:
             fault = f"cannot be a real date; correct it, or list the code '{date}' in `missing`"
-            raise _BadCell("NotADate", fault + self._hint_at_zone())
+            raise _BadCell("NotADate", fault)
         return day_number(local_date)
-
-    def _hint_at_zone(self) -> str:
-        """Returns a hint to set ``timeZone`` if a date was read in UTC, otherwise "".
-
-        An open end like 9999-12-31, at midnight in the site's zone, is on another day in UTC.
-        """
-        return ". This is its day in UTC; for the local day, set `timeZone`" if self.clock.has_used_utc else ""
 
     def _check_calculated(self, text: str) -> None:
         """Refuses a spreadsheet's error or uncalculated formula, even in a column with `other: true`."""

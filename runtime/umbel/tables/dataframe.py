@@ -8,10 +8,13 @@ from typing import Any
 import numpy as np
 from pydantic import ValidationError
 
+from umbel.common.contracts.failure_codes import TIME_ZONE_MISSING
 from umbel.errors import UmbelError
 from umbel.manifest.checks.analysis import faults
 from umbel.manifest.fields.analysis import Analysis
 from umbel.manifest.pydantic_errors import faults_of
+from umbel.sdk import table_reads
+from umbel.sdk.api import WrongResult
 from umbel.sdk.context import Context
 from umbel.sdk.questions import QuestionContext
 from umbel.tables.columns import DeclaredColumn
@@ -56,7 +59,14 @@ def read_table(ctx: Context | QuestionContext, columns: Mapping[str, Any] | None
     declared = _checked(job.get("columns") if columns is None else columns)
     if ctx.dataset.path is None:
         raise TableError("TableUnreadable", f"the dataset {ctx.dataset.name} has no path", "no table was specified")
-    with Table.open(ctx.dataset.path / file, declared, settings) as table:
+    try:
+        table = Table.open(ctx.dataset.path / file, declared, settings)
+    except TableError as error:
+        if error.reason == "TimeZoneMissing" and isinstance(ctx, Context):  # only a question's refusal has a reason
+            raise WrongResult(TIME_ZONE_MISSING, error.text.partition(";")[0]) from None
+        raise
+    table_reads.note_read(ctx.dataset)
+    with table:
         table.log_warnings(ctx.dataset.name)
         found = {}
         for name, column in sorted(table.columns.items()):

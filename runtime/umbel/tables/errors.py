@@ -14,6 +14,7 @@ Reason = Literal[
     "NotANumber",
     "NotADate",
     "AmbiguousDate",
+    "TimeZoneMissing",
     "NotComputable",
     "UnknownLevel",
     "TableAmbiguous",

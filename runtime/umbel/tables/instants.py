@@ -1,7 +1,8 @@
 """Finds the day on which a timestamp falls.
 
 A timestamp with a zone or an offset is an instant, whose day depends on the clock: midnight in Berlin is the day before
-in UTC. The site's `timeZone` names its clock. Without that setting, the day is that of the zone which the file has.
+in UTC. The site's `timeZone` names its clock. Without it, such a column is refused: the zone in
+the file is often just that of the database or of the export.
 """
 
 from __future__ import annotations
@@ -15,12 +16,13 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from umbel.common.contracts.analysis_trial_result import UTC_DAYS
 from umbel.tables.dates import EPOCH, FIRST_DAY, LAST_DAY, ZONE, date_readings, day_number
+from umbel.tables.errors import TableError
 from umbel.tables.notation import INFINITE_DAY, INFINITE_TICKS
 
 DAY_SECONDS = 86_400
 TICKS_PER_SECOND = {"s": 1, "ms": 10**3, "us": 10**6, "ns": 10**9}
+SET_ZONE = "set `timeZone` in the table's settings to a zone like Europe/Berlin, or to UTC"
 UTC_NAMES = ("UTC", "Etc/UTC", "GMT", "Z", "+00:00")
 TIME_WITH_ZONE = re.compile(
     rf"\d[T :](?P<hour>\d\d?)[:.](?P<minute>\d\d)(?:[:.](?P<second>\d\d)(?:[:.]\d+)?)?(?: ?(?P<half>[AP])M)? ?"
@@ -33,17 +35,24 @@ class Clock:
     """Converts one column's timestamps to calendar days.
 
     Args:
-        zone: The site's ``timeZone``, if set.
+        column: The job's name for the column.
+        zone: The site's ``timeZone``. Without it, a timestamp with a zone raises TableError.
 
     Attributes:
-        has_used_utc: Whether a timestamp was converted in UTC only because no zone was set.
         has_used_zone: Whether a timestamp was converted in ``zone``.
     """
 
-    def __init__(self, zone: str | None = None) -> None:
+    def __init__(self, column: str, zone: str | None = None) -> None:
+        self._column = column
         self._zone = zoneinfo.ZoneInfo(zone) if zone else None
-        self.has_used_utc = False
         self.has_used_zone = False
+
+    def _use_zone(self) -> zoneinfo.ZoneInfo:
+        if self._zone is None:
+            text = f"column {self._column}: the day of a timestamp with a zone depends on the clock; {SET_ZONE}"
+            raise TableError("TimeZoneMissing", text, f"{self._column}, for which the site has to set `table.timeZone`")
+        self.has_used_zone = True
+        return self._zone
 
     def days_of(self, timestamps: pa.Array, codes: Collection[datetime.date]) -> pa.Array:
         """Converts Arrow timestamps to dates.
@@ -54,15 +63,12 @@ class Clock:
         ticks = timestamps.cast(pa.int64()).fill_null(0).to_numpy()
         seconds = ticks // TICKS_PER_SECOND[timestamps.type.unit]
         days = seconds // DAY_SECONDS
-        if timestamps.type.tz:
-            is_utc = timestamps.type.tz in UTC_NAMES
-            if not is_utc:
+        if timestamps.type.tz and timestamps.null_count < len(timestamps):
+            zone = self._use_zone()
+            if timestamps.type.tz not in UTC_NAMES:
                 days = _local_days(seconds, pa.scalar(0, pa.timestamp("s", timestamps.type.tz)).as_py().tzinfo)
-            if self._zone:  # a code like 9999-12-31 can have been written by either clock
-                days = np.where(np.isin(days, [*map(day_number, codes)]), days, _local_days(seconds, self._zone))
-                self.has_used_zone = True
-            elif is_utc and timestamps.null_count < len(timestamps):
-                self.has_used_utc = True
+            # A code like 9999-12-31 can have been written by either clock.
+            days = np.where(np.isin(days, [*map(day_number, codes)]), days, _local_days(seconds, zone))
         days = np.where(abs(ticks) == INFINITE_TICKS, ticks, days).clip(-INFINITE_DAY, INFINITE_DAY)
         return pa.array(days.astype(np.int32), pa.date32(), mask=timestamps.is_null().to_numpy(zero_copy_only=False))
 
@@ -72,26 +78,21 @@ class Clock:
         if not match:
             return written
         offset = _offset_seconds(match["zone"])
-        if not self._zone:
-            self.has_used_utc |= not offset
-            return written
-        self.has_used_zone = True
         hour = int(match["hour"]) % 12 + 12 * (match["half"] == "P") if match["half"] else int(match["hour"])
         time_of_day = hour * 3600 + int(match["minute"]) * 60 + int(match["second"] or 0)
-        day = _local_day(int(day_number(written)) * DAY_SECONDS + time_of_day - offset, self._zone)
+        day = _local_day(int(day_number(written)) * DAY_SECONDS + time_of_day - offset, self._use_zone())
         return EPOCH + datetime.timedelta(min(max(day, FIRST_DAY), LAST_DAY))
 
 
-def is_in_utc(text: str) -> bool:
-    """Whether a cell is an instant that is written in UTC."""
-    match = TIME_WITH_ZONE.search(text)
-    return match is not None and not _offset_seconds(match["zone"]) and bool(date_readings(text))
+def is_instant(text: str) -> bool:
+    """Whether a cell is a timestamp with a zone or an offset."""
+    return TIME_WITH_ZONE.search(text) is not None and bool(date_readings(text))
 
 
-def describe_utc_days(columns: Collection[str]) -> dict[str, str]:
-    """Returns the fact that the days of these columns are UTC's, if there are any."""
-    fault = f"the timestamps of {', '.join(columns)} get UTC's days, so a local midnight can be a day off"
-    return {UTC_DAYS: f"{fault}; set `timeZone` to a zone like Europe/Berlin, or to UTC"} if columns else {}
+def describe_missing_zone(columns: Collection[str]) -> dict[str, str]:
+    """Returns the fact that these columns need a time zone, if there are any."""
+    fault = f"not set, so no job can read {', '.join(columns)} as dates"
+    return {"time zone": f"{fault}; {SET_ZONE}"} if columns else {}
 
 
 def describe_zone(zone: str | None, columns: Collection[str] | None = None) -> dict[str, str]:

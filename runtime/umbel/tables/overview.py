@@ -16,7 +16,7 @@ from umbel.tables.converter import MISSING_KEYS, Converter, Values
 from umbel.tables.dates import date_text
 from umbel.tables.decimal_marks import DecimalMarks
 from umbel.tables.errors import TableError
-from umbel.tables.instants import describe_utc_days, describe_zone, is_in_utc
+from umbel.tables.instants import describe_missing_zone, describe_zone, is_instant
 from umbel.tables.notation import plain, python_values
 from umbel.tables.parts import describe_unread
 from umbel.tables.reading import reading
@@ -136,10 +136,9 @@ class TableOverview:
                         summary.add_values(_read_as_numbers(block, local[summary.name], marks, totals), shown)
             if not settings.all_records:
                 totals.check()
-        in_utc = [summary.name for summary in summaries if any(map(is_in_utc, summary.texts or ()))]
-        utc_days = {} if settings.time_zone else describe_utc_days(in_utc)
-        zone = describe_zone(settings.time_zone)
-        return cls(source.facts | settings.facts | zone | marks.facts | utc_days | unread, rows, summaries)
+        instants = [summary.name for summary in summaries if any(map(is_instant, summary.texts or ()))]
+        zone = describe_zone(settings.time_zone) or describe_missing_zone(instants)
+        return cls(source.facts | settings.facts | zone | marks.facts | unread, rows, summaries)
 
 
 def _as_texts(cells: Cells) -> list[str]:

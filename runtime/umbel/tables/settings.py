@@ -102,7 +102,7 @@ class TableSettings(BaseModel):
     time_zone: str | None = Field(
         None,
         description="The zone, like Europe/Berlin, in which timestamps that have a zone or an offset get their days. "
-        "Default: the zone or offset that the file has, which is often UTC.",
+        "A job that reads such timestamps as dates needs it.",
     )
     encoding: str | None = Field(
         None, description="The encoding of a text file. UTF-8, UTF-16 and Windows-1252 are detected."

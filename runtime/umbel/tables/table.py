@@ -27,7 +27,7 @@ from umbel.tables.converter import categorized
 from umbel.tables.decimal_marks import DecimalMarks
 from umbel.tables.errors import AbsentColumns, TableError
 from umbel.tables.expressions import UndefinedValue, evaluate
-from umbel.tables.instants import describe_utc_days, describe_zone
+from umbel.tables.instants import describe_zone
 from umbel.tables.later_columns import LaterColumns
 from umbel.tables.local_values import check_mapped_columns, converter_of
 from umbel.tables.parquet import ParquetFile
@@ -135,7 +135,7 @@ class Table:
         self._stamp = now
 
     def log_warnings(self, dataset: str) -> None:
-        """Writes into the silo's log what was not read, and whose days are UTC's."""
+        """Writes into the silo's log which files were not read, or may be copies."""
         for warning in list_table_warnings(self.facts, dataset):
             log.warning("%s", warning)
 
@@ -205,10 +205,9 @@ class Table:
         with _translate_storage_errors():
             self._store.finish()
         counted = {"persons": f"{self.persons:,}"} if self.settings.person else {}
-        in_utc = {read[name].source: None for name, converter in converters.items() if converter.clock.has_used_utc}
         in_zone = {read[name].source: None for name, converter in converters.items() if converter.clock.has_used_zone}
         zone = describe_zone(self.settings.time_zone, in_zone)
-        return source.facts | self.settings.facts | zone | marks.facts | describe_utc_days(in_utc) | counted
+        return source.facts | self.settings.facts | zone | marks.facts | counted
 
 
 def _not_collected(columns: Mapping[str, DeclaredColumn], settings: TableSettings) -> set[str]:

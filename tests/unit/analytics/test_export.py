@@ -29,7 +29,7 @@ def test_the_files_keep_weights_rounding_and_warnings(tmp_path):
     curves = {"time": "days", "event": "died", "by": "treated", "formula": "treated", "weights": "w"}
     steps = [
         {"describe": {"by": "treated", "columns": ["age"], "weights": "w"}},
-        {"glm": {"formula": "cost ~ treated", "weights": "w"}},
+        {"glm": {"formula": "cost ~ treated", "weights": "w", "robust": False}},
         {"survival": curves | {"weightedCurves": True}},
         {"survival": curves},
     ]

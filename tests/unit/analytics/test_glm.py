@@ -44,7 +44,8 @@ def assert_equal(result, expected, renamed=None):
 
 def pooled(formula, table, family="Gaussian", *, robust=False, **options):
     model = smf.glm(formula, table, family=getattr(sm.families, family)(), **options)
-    return model.fit(model.fit().params, tol=1e-13, maxiter=5, cov_type="HC0" if robust else "nonrobust")
+    errors = {"cov_type": "HC0" if robust else "nonrobust", "use_t": family == "Gaussian" and not robust}
+    return model.fit(model.fit().params, tol=1e-13, maxiter=5, **errors)
 
 
 @pytest.mark.parametrize("adjusted", [False, True])

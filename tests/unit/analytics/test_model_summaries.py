@@ -95,7 +95,11 @@ def test_covariance_fit_and_joint_test_equal_statsmodels(tmp_path, response, fam
     np.testing.assert_allclose(found["glm.covariance"], expected.cov_params().loc[names, names], rtol=1e-6)
     assert [fit.aic, fit.logLikelihood] == pytest.approx([expected.aic, expected.llf])
     test = expected.wald_test_terms(scalar=True).table.loc["stage"]
-    np.testing.assert_allclose(found["glm.jointTests"], [[test.statistic, 2, test.pvalue]], rtol=1e-5)
+    p = test.pvalue
+    if family == "Gaussian" and "robust" not in step:
+        least_squares = smf.ols(formula, table.assign(cost=table.cost - offset)).fit()
+        p = sm.stats.anova_lm(least_squares, typ=2)["PR(>F)"]["stage"]
+    np.testing.assert_allclose(found["glm.jointTests"], [[test.statistic, 2, p]], rtol=1e-5)
     if family == "Gaussian":
         assert fit.rSquared == pytest.approx(smf.ols(formula, table.assign(cost=table.cost - offset)).fit().rsquared)
     if family == "Binomial":

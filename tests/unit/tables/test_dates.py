@@ -38,7 +38,7 @@ def days(path, cells, column=None, **settings):
     ],
 )
 def test_an_unambiguous_export_needs_no_format(tmp_path, text):
-    assert days(tmp_path / "t.csv", [text]) == [DAY]
+    assert days(tmp_path / "t.csv", [text], timeZone="UTC") == [DAY]
 
 
 @pytest.mark.parametrize("text", ["04032020", "19032020", "20122019", "04-MAR-20", "4 Marchx 2020", "43894", "202003"])

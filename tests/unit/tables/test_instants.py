@@ -11,6 +11,7 @@ import pytest
 from pydantic import ValidationError
 
 import umbel
+from umbel.sdk.api import WrongResult
 from umbel.tables.errors import TableError
 from umbel.tables.overview import TableOverview
 from umbel.tables.settings import TableSettings
@@ -36,23 +37,25 @@ def write(folder, form, times):
 
 
 def read(path, missing=(), **settings):
-    """Returns the days, and what the site is told about UTC."""
     with Table.open(path, {"x": {"date": True, "missing": missing}}, settings) as table:
         days = next(table.batches())["x"].tolist()
-    dates = [date.fromordinal(EPOCH.toordinal() + int(day)) if day == day else None for day in days]
-    return dates, table.facts.get("days in UTC")
+    return [date.fromordinal(EPOCH.toordinal() + int(day)) if day == day else None for day in days]
+
+
+def refusal(path, missing=(), **settings):
+    with pytest.raises(TableError) as raised:
+        read(path, missing, **settings)
+    return raised.value
 
 
 @pytest.mark.parametrize("form", ["spark", "parquet", "csv"])
-def test_an_instant_gets_the_day_of_the_sites_zone_or_else_a_warning(tmp_path, form):
+def test_an_instant_gets_the_day_of_the_sites_zone_or_is_refused(tmp_path, form):
     path = write(tmp_path, form, MIDNIGHTS)
-    assert read(path, timeZone="Europe/Berlin") == ([time.date() for time in MIDNIGHTS], None)
-    days, warning = read(path)
-    assert days == [time.astimezone(UTC).date() for time in MIDNIGHTS]
-    assert "set `timeZone`" in warning
-    assert read(path, timeZone="UTC") == (days, None)
-    assert TableOverview.of_file(path, TableSettings(), 0).facts["days in UTC"] == warning
-    assert "days in UTC" not in TableOverview.of_file(path, TableSettings(timeZone="UTC"), 0).facts
+    assert read(path, timeZone="Europe/Berlin") == [time.date() for time in MIDNIGHTS]
+    assert read(path, timeZone="UTC") == [time.astimezone(UTC).date() for time in MIDNIGHTS]
+    assert refusal(path).public == "TimeZoneMissing (x, for which the site has to set `table.timeZone`)"
+    assert "set `timeZone`" in TableOverview.of_file(path, TableSettings(), 0).facts["time zone"]
+    assert "set `timeZone`" not in TableOverview.of_file(path, TableSettings(timeZone="UTC"), 0).facts["time zone"]
 
 
 @pytest.mark.parametrize(
@@ -63,16 +66,17 @@ def test_int96_from_arrow_is_an_instant_if_it_was_written_with_a_zone(tmp_path, 
     times = pa.array([datetime(2020, 11, 26, 23, 30, tzinfo=UTC)], pa.timestamp("us", zone))
     path = tmp_path / "t.parquet"
     pyarrow.parquet.write_table(pa.table({"x": times}), path, flavor="spark")
-    assert read(path)[0] == [date(2020, 11, 26)]
-    assert read(path, timeZone="Europe/Berlin")[0] == [date(2020, 11, day)]
+    assert refusal(path).reason == "TimeZoneMissing" if zone else read(path) == [date(2020, 11, 26)]
+    assert read(path, timeZone="Europe/Berlin") == [date(2020, 11, day)]
     with Table.open(path, {"x": {"date": True}}, {"timeZone": "Europe/Berlin"}) as table:
         assert table.facts["time zone"].startswith(said)
 
 
-def test_the_silos_log_has_the_warning(tmp_path, caplog):
+def test_a_training_fails_with_a_code(tmp_path):
     ctx = umbel.Context(dataset=umbel.Dataset("stays", write(tmp_path, "spark", MIDNIGHTS)))
-    umbel.read_table(ctx, {"x": {"date": True}})
-    assert "In stays, the timestamps of x get UTC's days" in caplog.text
+    with pytest.raises(WrongResult) as raised:
+        umbel.read_table(ctx, {"x": {"date": True}})
+    assert raised.value.code.name == "TimeZoneMissing"
 
 
 @pytest.mark.parametrize("form", ["spark", "parquet"])
@@ -81,15 +85,15 @@ def test_an_open_end_is_found_by_either_clock(tmp_path, form, zone):
     ends = [(9999, 12, 31), (9999, 12, 31, 23, 59, 59), (1, 1, 1), (1900, 1, 1)]
     times = [datetime(*end, tzinfo=clock) for end in ends for clock in (UTC, ZoneInfo(zone))]
     path = write(tmp_path, form, times)
-    assert read(path, ["9999-12-31", "0001-01-01", "1900-01-01"], timeZone=zone) == ([None] * 8, None)
+    assert read(path, ["9999-12-31", "0001-01-01", "1900-01-01"], timeZone=zone) == [None] * 8
     assert "9999-12-31" in "".join(TableOverview.of_file(path, TableSettings(), 8).columns[0].first)
     with pytest.raises(TableError, match="cannot be a real date; correct it, or list the code '9999-12-3"):
         read(path, timeZone=zone)
 
 
 def test_an_open_end_that_is_another_day_in_utc_leads_to_the_setting(tmp_path):
-    with pytest.raises(TableError, match=r"'9999-12-30'.*set `timeZone`"):
-        read(write(tmp_path, "spark", [datetime(9999, 12, 31, tzinfo=BERLIN)]), ["9999-12-31"])
+    path = write(tmp_path, "spark", [datetime(9999, 12, 31, tzinfo=BERLIN)])
+    assert refusal(path, ["9999-12-31"]).reason == "TimeZoneMissing"
 
 
 @pytest.mark.parametrize(
@@ -97,31 +101,35 @@ def test_an_open_end_that_is_another_day_in_utc_leads_to_the_setting(tmp_path):
 )
 def test_duckdbs_infinity_is_a_code_as_in_its_csv(tmp_path, cells):
     pyarrow.parquet.write_table(pa.table({"x": cells}), tmp_path / "t.parquet")
-    assert read(tmp_path / "t.parquet", ["infinity"])[0] == [None, date(1970, 1, 1)]
+    assert read(tmp_path / "t.parquet", ["infinity"], timeZone="UTC") == [None, date(1970, 1, 1)]
     with pytest.raises(TableError, match="'infinity' is not a date"):
-        read(tmp_path / "t.parquet")
+        read(tmp_path / "t.parquet", timeZone="UTC")
 
 
 @pytest.mark.parametrize(
-    ("text", "settings", "written", "in_berlin"),
+    ("text", "settings", "has_offset", "in_berlin"),
     [
-        ("2020-03-04 23:30:00", {}, 4, 4),
-        ("2020-03-04 20:30:00-0330", {}, 4, 5),
-        ("2020-03-04 00:30:00+02", {}, 4, 3),
-        ("2020-03-04 00:00:00+00:53:28", {}, 4, 4),
-        ("04-MAR-2020 10.30.00.000000 PM -01:00", {}, 4, 5),
-        ("04/03/2020 22h30 -0100", {"dateFormat": "%d/%m/%Y %Hh%M %z"}, 4, 5),
+        ("2020-03-04 23:30:00", {}, False, 4),
+        ("2020-03-04 20:30:00-0330", {}, True, 5),
+        ("2020-03-04 00:30:00+02", {}, True, 3),
+        ("2020-03-04 00:00:00+00:53:28", {}, True, 4),
+        ("04-MAR-2020 10.30.00.000000 PM -01:00", {}, True, 5),
+        ("04/03/2020 22h30 -0100", {"dateFormat": "%d/%m/%Y %Hh%M %z"}, True, 5),
     ],
 )
-def test_text_keeps_its_day_unless_it_has_an_offset_and_the_site_a_zone(tmp_path, text, settings, written, in_berlin):
+def test_text_keeps_its_day_unless_it_has_an_offset(tmp_path, text, settings, has_offset, in_berlin):
     (tmp_path / "t.csv").write_text(f"id,x\n1,{text}\n")
-    assert read(tmp_path / "t.csv", **settings) == ([date(2020, 3, written)], None)
-    assert read(tmp_path / "t.csv", timeZone="Europe/Berlin", **settings) == ([date(2020, 3, in_berlin)], None)
+    if has_offset:
+        assert refusal(tmp_path / "t.csv", **settings).reason == "TimeZoneMissing"
+    else:
+        assert read(tmp_path / "t.csv", **settings) == [date(2020, 3, 4)]
+    assert read(tmp_path / "t.csv", timeZone="Europe/Berlin", **settings) == [date(2020, 3, in_berlin)]
 
 
-def test_a_zone_that_the_file_names_needs_no_setting(tmp_path):
+def test_a_zone_that_the_file_names_needs_the_setting_too(tmp_path):
     pyarrow.parquet.write_table(pa.table({"x": MIDNIGHTS[1:]}), tmp_path / "t.parquet")
-    assert read(tmp_path / "t.parquet") == ([time.date() for time in MIDNIGHTS[1:]], None)
+    assert refusal(tmp_path / "t.parquet").reason == "TimeZoneMissing"
+    assert read(tmp_path / "t.parquet", timeZone="Europe/Berlin") == [time.date() for time in MIDNIGHTS[1:]]
 
 
 @pytest.mark.parametrize("zone", ["Berlin", "Europe", "+02:00", "localtime", "", "../etc/passwd"])

@@ -14,9 +14,10 @@ from umbel.analytics.exact.checking import checking
 from umbel.analytics.exact.curves import OtherCurves, curves_of
 from umbel.analytics.exact.joint_cuts import JointCuts, joint_cuts, published_times
 from umbel.analytics.exact.outcome_check import OutcomeCheck
+from umbel.analytics.models import student
 from umbel.analytics.models.curves import TimeGrid
 from umbel.analytics.models.fit import measure_fit
-from umbel.analytics.models.glm import center_of, check_response, fit_glm
+from umbel.analytics.models.glm import center_of, check_response, fit_glm, require_family
 from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.models.survey import choose_parameters, rows_needed
 from umbel.analytics.models.survival import (
@@ -29,7 +30,7 @@ from umbel.analytics.models.survival import (
 from umbel.analytics.models.survival_questions import design_of
 from umbel.analytics.suppression import Counts, small
 from umbel.manifest.fields.analysis import Analysis, Glm, Survival
-from umbel.sdk.questions import ProgramContext, Silos
+from umbel.sdk.questions import ProgramContext, Silos, is_new_job
 
 CUTS = "cuts"  # in the program's state: where the curves so far cut their rows
 
@@ -41,6 +42,8 @@ def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step:
         silos, ctx, index, survey, rows_needed(model.design, ctx.min_examples, intercept=model.intercept)
     )
     check_response(model, survey, ctx.min_examples)
+    if is_new_job(ctx):
+        require_family(model, survey, ctx.min_examples)
     parameters = choose_parameters(model.design, survey, ctx.min_examples)
     exact = fit_glm(silos, index, model, survey, parameters)
     mean = float(survey["response"] / survey["weight"])
@@ -50,6 +53,8 @@ def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step:
         check.terms(weighted=bool(step.weights))
         check.outcome(str(model.response))
     result |= exact.result
+    if is_new_job(ctx):
+        student.apply_to_exact_model(result, result["rows"])
     return result | measure_fit(silos, index, model, result=result, mean=center_of(survey), min_count=ctx.min_examples)
 
 

@@ -14,13 +14,13 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
 import numpy as np
-from scipy.special import chdtrc
 
 from umbel.analytics.exact.step_cells import StepCells
 from umbel.analytics.exact.term_tables import has_small_cells
 from umbel.analytics.grid import snapped
 from umbel.analytics.leverage import span
 from umbel.analytics.models.glm_questions import GlmSpec
+from umbel.analytics.models.student import FREEDOM, joint_p
 from umbel.analytics.rows import Floats
 from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival
 from umbel.sdk.questions import ProgramError, Silos
@@ -80,7 +80,7 @@ def _round_tests(result: dict[str, Any]) -> None:
     for test in result.get("jointTests", ()):
         if test["statistic"] is not None:
             test["statistic"] = snapped(test["statistic"], TEST_DIGITS)
-            test["p"] = chdtrc(test["degreesOfFreedom"], test["statistic"])
+            test["p"] = joint_p(test["statistic"], test["degreesOfFreedom"], result.get(FREEDOM))
 
 
 def differ_by_few(

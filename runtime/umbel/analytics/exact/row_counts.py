@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from umbel.analytics.models import student
 from umbel.analytics.suppression import small
 
 
@@ -22,6 +23,8 @@ def blur_rows(steps: Sequence[dict[str, Any]], least: int) -> None:
             model |= {"rows": None, "rowsAtLeast": max(near) - least + 1}
             if model.get("family") == "Gaussian":
                 model["deviance"] = None  # divided by the dispersion, it is the rows less the parameters
+            if student.FREEDOM in model:
+                student.apply_to_exact_model(model, model["rowsAtLeast"])
         else:
             totals.append(model["rows"])
     # Results with one filter have the same sum of `rows` and `dropped`.

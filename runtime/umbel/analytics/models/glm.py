@@ -70,6 +70,8 @@ def fit_glm(
         partial(ask, chosen=parameters), first, names, may_diverge, quadratic=model.family == "Gaussian"
     )
     best = ask(best.coefficients, parameters, clustered=True) if clusters else best
+    if step.has_robust_errors and best.scores is None:
+        raise ProgramError("the silos' clients are too old to default to robust errors; set `robust: true`")
     freedom = rows - len(names) - int(survey["silos"]) * step.adjust_for_silo
     dispersion = best.deviance / freedom if model.family == "Gaussian" else 1.0
     # The inverse of the information, or with robust errors the sandwich: inverse · scores · inverse.
@@ -108,3 +110,17 @@ def check_response(model: GlmSpec, survey: Mapping[str, Any], min_count: int) ->
     if small(nonzero, min_count) or small(not_one, min_count):
         fault = f"{model.response} is the same in all but fewer than {min_count} rows, which the model would reveal"
         raise ProgramError(f"{fault}; use more rows, or a more frequent outcome")
+
+
+def require_family(model: GlmSpec, survey: Mapping[str, Any], min_count: int) -> None:
+    """Refuses to choose between a linear and a logistic model for a response of zeros and ones.
+
+    A few other values change nothing, or the refusal would reveal whether they exist.
+
+    Raises:
+        ProgramError: The step has to declare its family.
+    """
+    others = int(survey["nonzero"]) + int(survey["notOne"]) - int(survey["rows"])
+    if model.step.family is None and not model.levels and others < max(1, min_count):
+        remedy = "set `family: Binomial` for a logistic model, or `family: Gaussian` for a linear one"
+        raise ProgramError(f"`family` is missing, and {model.response} is 0 or 1 in all or nearly all rows; {remedy}")

@@ -54,12 +54,20 @@ def is_rounded(row: Json) -> bool:
 
 def bound_exact_p(row: Json) -> tuple[float, float]:
     """Returns the least and the largest p that the Wald test can have given before rounding."""
+    if "pAtLeast" in row:
+        return row["pAtLeast"], row["pAtMost"]
+    smallest, largest = bound_exact_statistic(row)
+    return math.erfc(largest / math.sqrt(2)), math.erfc(smallest / math.sqrt(2))
+
+
+def bound_exact_statistic(row: Json) -> tuple[float, float]:
+    """Returns the least and the largest size of the estimate before rounding, in standard errors."""
     size = abs(row["estimate"])
     error = row["standardError"]
     slack = error_slack(error, row["step"])
     largest_z = (size + row["step"] / 2) / (error - slack)
     smallest_z = max(0, size - row["step"] / 2) / (error + slack)
-    return math.erfc(largest_z / math.sqrt(2)), math.erfc(smallest_z / math.sqrt(2))
+    return smallest_z, largest_z
 
 
 def _interval(row: Json, ratio: str | None) -> list[float]:

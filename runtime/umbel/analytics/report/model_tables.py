@@ -65,7 +65,9 @@ def joint_tests(wording: Wording, model: Json) -> Iterator[ReportTable]:
         rows = [[HIDDEN if cell == ABSENT else cell for cell in row] for row in rows]
     if rows:
         head = ["", "null hypothesis", wording.chi_squared, "df", "p"]
-        yield ReportTable.from_cells("Joint Wald tests", head, rows, list(wording.signs(rows)))
+        freedom = model.get("residualDegreesOfFreedom")
+        notes = [f"p is that of the F test with {freedom:,} residual df."] if freedom else []
+        yield ReportTable.from_cells("Joint Wald tests", head, rows, [*notes, *wording.signs(rows)])
 
 
 def weighting(wording: Wording, model: Json) -> Iterator[str]:
@@ -111,7 +113,9 @@ def coefficient_table(wording: Wording, title: str, model: Json, ratio: str | No
     if not ratio:
         head = [head[0], "coefficient (95% CI)", "SE", "p"]
         rows = [[row[0], row[3], row[2], row[4]] for row in rows]
-    notes += ["Wald tests and intervals.", *_fit_notes(wording, model)]
+    freedom = model.get("residualDegreesOfFreedom")
+    method = f"t tests and intervals with {freedom:,} df." if freedom else "Wald tests and intervals."
+    notes += [method, *_fit_notes(wording, model)]
     return ReportTable.from_cells(title, head, rows, notes, in_notes=list(_measures(wording, model).values()))
 
 

@@ -12,14 +12,16 @@ from umbel.analytics.headcount import PERSONS, ROWS
 from umbel.analytics.leverage.model_check import ModelCheck
 from umbel.analytics.models.design import Design, FactorPart
 from umbel.analytics.models.fit import measure_fit
-from umbel.analytics.models.glm import center_of, check_response, fit_glm
+from umbel.analytics.models.glm import center_of, check_response, fit_glm, require_family
 from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.models.newton import INTERCEPT
 from umbel.analytics.models.prediction import FITTED, fitted_model
+from umbel.analytics.models.student import FREEDOM, residual_freedom, two_sided_p
 from umbel.analytics.models.survey import choose_parameters, rows_needed
 from umbel.analytics.models.survival import check_events, fit_cox
 from umbel.analytics.models.survival_questions import design_of
 from umbel.analytics.models.variation import check_variation
+from umbel.analytics.report.effects import bound_exact_statistic, is_rounded
 from umbel.analytics.rounded.basis import has_repeats, rounded_basis
 from umbel.analytics.rounded.numbers import (
     COUNT_STEP,
@@ -33,7 +35,7 @@ from umbel.analytics.rounded.numbers import (
 from umbel.analytics.rounded.questions import ANY, NOT_ONE, NOT_ZERO
 from umbel.analytics.suppression import Counts
 from umbel.manifest.fields.analysis import Analysis, Glm, Survival
-from umbel.sdk.questions import ProgramContext, Silos, SilosRefused
+from umbel.sdk.questions import ProgramContext, Silos, SilosRefused, is_new_job
 
 HIDDEN = dict.fromkeys(("estimate", "standardError", "z", "p", "low", "high", "step"))
 
@@ -47,6 +49,8 @@ def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step:
     )
     persons = headcounts["outcomes"][PERSONS]
     check_response(model, {"nonzero": persons[NOT_ZERO], "notOne": persons[NOT_ONE]}, min_count)
+    if is_new_job(ctx):
+        require_family(model, survey, min_count)
     terms = _Terms(model.design, survey, headcounts, min_count, model.family)
     clusters = int(persons[ANY]) if has_repeats(headcounts) else 0
     exact = fit_glm(
@@ -55,7 +59,9 @@ def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step:
     terms.check(ModelCheck(silos, index, exact.parameters, min_count), weighted=bool(step.weights))
     unrounded = {"rows": int(survey["rows"]), "silos": result["silos"]} | exact.result
     fit = measure_fit(silos, index, model, result=unrounded, mean=center_of(survey), min_count=min_count)
-    result |= terms.round_model(exact.result) | {"clustered": bool(clusters)}
+    fitted = exact.result | {"clustered": bool(clusters)}
+    freedom = residual_freedom(fitted, result["rows"], result["silos"]) if is_new_job(ctx) else None
+    result |= terms.round_model(fitted, freedom)
     result |= _rounded_fit(fit, int(persons[ANY]), terms.overall, has_likelihood=not clusters)
     deviation = math.sqrt(result["dispersion"])
     dispersion = round_to_step(deviation, error_step(deviation, persons[ANY])) ** 2
@@ -231,8 +237,8 @@ class _Terms:
         """
         check.terms(weighted=weighted, hidden=self.hidden, persons=has_repeats(self._headcounts))
 
-    def round_model(self, exact: Mapping[str, Any]) -> dict[str, Any]:
-        """Returns the model with its estimates and tests rounded."""
+    def round_model(self, exact: Mapping[str, Any], freedom: int | None = None) -> dict[str, Any]:
+        """Returns the model with its estimates and tests rounded. See `student` for ``freedom``."""
         shown = {name: 0 if name in self.hidden else persons for name, persons in self._persons.items()}
         # A joint test or a spline's effect rests on the fewest persons of any of its term's coefficients.
         of_term: dict[str, int] = {}
@@ -240,28 +246,34 @@ class _Terms:
             if name in self._persons:
                 label = self._design.name_term(term)
                 of_term[label] = min(of_term.get(label, self.overall), shown[name])
-        coefficients = [_rounded_row(row, shown[row["term"]]) for row in exact["coefficients"]]
+        coefficients = [_rounded_row(row, shown[row["term"]], freedom) for row in exact["coefficients"]]
         splines = [
-            spline | {"effects": [_rounded_row(row, of_term[spline["term"]]) for row in spline["effects"]]}
+            spline | {"effects": [_rounded_row(row, of_term[spline["term"]], freedom) for row in spline["effects"]]}
             for spline in exact["splines"]
         ]
         result = {**exact, "coefficients": coefficients, "splines": splines}
-        result["jointTests"] = [_rounded_test(test, of_term[test["term"]]) for test in exact["jointTests"]]
+        result["jointTests"] = [_rounded_test(test, of_term[test["term"]], freedom) for test in exact["jointTests"]]
         if "proportionalHazards" in exact:
             result["proportionalHazards"] = [
                 _rounded_test(test, shown[test["term"]], is_diagnostic=True) for test in exact["proportionalHazards"]
             ]
-        return result
+        return result if freedom is None else result | {FREEDOM: freedom}
 
 
-def _rounded_test(test: dict[str, Any], persons: int, *, is_diagnostic: bool = False) -> dict[str, Any]:
+def _rounded_test(
+    test: dict[str, Any], persons: int, freedom: int | None = None, *, is_diagnostic: bool = False
+) -> dict[str, Any]:
     if persons and test["statistic"] is not None:
-        return rounded_test(test, persons, is_diagnostic=is_diagnostic)
+        return rounded_test(test, persons, freedom, is_diagnostic=is_diagnostic)
     return test | {"statistic": None, "p": None}
 
 
-def _rounded_row(row: dict[str, Any], persons: int) -> dict[str, Any]:
+def _rounded_row(row: dict[str, Any], persons: int, freedom: int | None) -> dict[str, Any]:
     """Rounds a coefficient's row according to its person count, or hides it if that count is 0."""
     if not persons:
         return row | HIDDEN
-    return row | rounded_estimate(row["estimate"], row["standardError"], persons)
+    row = row | rounded_estimate(row["estimate"], row["standardError"], persons, freedom)
+    if freedom is not None and is_rounded(row):  # a report is made without SciPy, so it cannot compute these
+        smallest, largest = bound_exact_statistic(row)
+        row |= {"pAtLeast": two_sided_p(largest, freedom), "pAtMost": two_sided_p(smallest, freedom)}
+    return row

@@ -10,17 +10,15 @@ import math
 from typing import Any
 
 import numpy as np
-from scipy.special import chdtrc, chdtri, ndtr
 
 from umbel.analytics.grid import snapped
 from umbel.analytics.headcount import PERSONS, ROWS
-from umbel.analytics.models.newton import NORMAL_95
+from umbel.analytics.models.student import critical_value, joint_critical_value, joint_p, two_sided_p
 from umbel.analytics.suppression import Counts, masked, small
 
 COUNT_STEP = 5
 COUNT_SLACK = COUNT_STEP // 2  # how far rounding moves a count
 COUNT_VARIANCE = (COUNT_STEP**2 - 1) / 12  # of that move
-SIGNIFICANT = 0.05
 STEPS = (1, 1.5, 2, 3, 4, 5, 6, 8, 10)  # times a power of ten; few, so that a step says little about its data
 DIGITS = 12  # more would show the error of floating point
 
@@ -101,15 +99,16 @@ def rounded_z(z: float, critical: float, persons: float) -> tuple[float, float]:
     return round(middle, DIGITS) + 0.0, step
 
 
-def rounded_estimate(estimate: float, error: float, persons: float) -> dict[str, float]:
-    """Returns a rounded coefficient with its standard error, step, test and interval."""
+def rounded_estimate(estimate: float, error: float, persons: float, freedom: int | None = None) -> dict[str, float]:
+    """Returns a rounded coefficient with its standard error, step, test and interval. See `student` for ``freedom``."""
     step = 0.0
     if error_step(error, persons):  # a perfect fit has no error to round by
         error = rounded_error(error, persons)
-        z, z_step = rounded_z(estimate / error, NORMAL_95, persons)
+        z, z_step = rounded_z(estimate / error, critical_value(freedom), persons)
         estimate = z * error
         step = z_step * error
-    return {"estimate": snapped(estimate, DIGITS), "standardError": error, "step": step} | wald(estimate, step, error)
+    inference = wald(estimate, step, error, freedom)
+    return {"estimate": snapped(estimate, DIGITS), "standardError": error, "step": step} | inference
 
 
 def rounding_variance(step: Any) -> Any:
@@ -117,25 +116,28 @@ def rounding_variance(step: Any) -> Any:
     return step**2 / 12
 
 
-def wald(estimate: float, step: float, error: float) -> dict[str, float]:
+def wald(estimate: float, step: float, error: float, freedom: int | None = None) -> dict[str, float]:
     """Returns the test and the interval of an estimate that is rounded to ``step``."""
     error = math.sqrt(error**2 + rounding_variance(step))
     z = estimate / error if error else math.nan
-    return {"z": z, "p": 2 * ndtr(-abs(z)), "low": estimate - NORMAL_95 * error, "high": estimate + NORMAL_95 * error}
+    margin = critical_value(freedom) * error
+    return {"z": z, "p": two_sided_p(z, freedom), "low": estimate - margin, "high": estimate + margin}
 
 
-def rounded_test(test: dict[str, Any], persons: float, *, is_diagnostic: bool = False) -> dict[str, Any]:
-    """Rounds the root of a chi-squared statistic. A diagnostic is rounded up, so that its p never grows."""
-    freedom = test["degreesOfFreedom"]
-    critical = math.sqrt(chdtri(freedom, SIGNIFICANT))
+def rounded_test(
+    test: dict[str, Any], persons: float, freedom: int | None = None, *, is_diagnostic: bool = False
+) -> dict[str, Any]:
+    """Rounds the root of a Wald statistic. A diagnostic is rounded up, so that its p never grows."""
+    terms = test["degreesOfFreedom"]
+    critical = math.sqrt(joint_critical_value(terms, freedom))
     root, step = rounded_z(math.sqrt(max(test["statistic"], 0)), critical, persons)
     highest = (root + step / 2) ** 2
     statistic = highest if is_diagnostic else root**2
     lowest = max(root - step / 2, 0) ** 2
     return test | {
         "statistic": statistic,
-        "p": snapped(chdtrc(freedom, statistic), 8),
+        "p": snapped(joint_p(statistic, terms, freedom), 8),
         "statisticAtLeast": round(lowest, DIGITS),
-        "pAtLeast": snapped(chdtrc(freedom, highest), 8),
-        "pAtMost": snapped(chdtrc(freedom, lowest), 8),
+        "pAtLeast": snapped(joint_p(highest, terms, freedom), 8),
+        "pAtMost": snapped(joint_p(lowest, terms, freedom), 8),
     }

@@ -10,7 +10,6 @@ from typing import Any
 PREFIX = "umbel-tried-analysis: "
 NOT_READ = "not read"  # the fact that names what else is in the table's folder
 MAYBE_COPIES = "maybe copies"  # and the parts that are read although their names are unlike the others'
-UTC_DAYS = "days in UTC"  # the fact that names the columns whose instants got their days without a time zone
 
 
 def list_table_warnings(facts: Mapping[str, str], dataset: str) -> list[str]:
@@ -18,7 +17,6 @@ def list_table_warnings(facts: Mapping[str, str], dataset: str) -> list[str]:
     sentences = {
         NOT_READ: f"In the folder of {dataset}, these files were not read: ",
         MAYBE_COPIES: f"In the folder of {dataset}, these count as parts too, so remove them if they are copies: ",
-        UTC_DAYS: f"In {dataset}, ",
     }
     return [start + facts[name] for name, start in sentences.items() if name in facts]
 

@@ -175,12 +175,14 @@ class Glm(_Rows):
     )
     formula: Notation = Field(description="The model, like disease ~ age + sex + log(chol).")
     family: Literal["Gaussian", "Binomial", "Poisson"] | None = Field(
-        default=None, description="Default: Binomial if the response has levels, otherwise Gaussian."
+        default=None,
+        description="Default: Binomial if the response has levels, otherwise Gaussian. Required for a response of the "
+        "numbers 0 and 1.",
     )
     weights: ShortKey | None = Field(default=None, description="A column of weights, which divide a row's variance.")
     offset: Words | None = Field(default=None, description="A term whose coefficient is 1, like log(years).")
     robust: Flag | None = Field(
-        default=None, description="Report robust (sandwich, HC0) standard errors. Default: false."
+        default=None, description="Report robust (sandwich, HC0) standard errors. Default: true if it has weights."
     )
     adjust_for_silo: Flag = Field(default=False, description="Each silo fits its own intercept, and keeps it.")
     covariance: Flag | None = Field(
@@ -192,7 +194,7 @@ class Glm(_Rows):
 
     @property
     def has_robust_errors(self) -> bool:
-        return bool(self.robust)
+        return bool(self.weights) if self.robust is None else self.robust
 
     @property
     def predictors(self) -> tuple[str, ...]:

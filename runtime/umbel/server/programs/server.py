@@ -14,6 +14,7 @@ from typing import Any
 from umbel.common.contracts import job_states
 from umbel.core.questions.engine import QuestionEngine
 from umbel.job import FederatedJob
+from umbel.manifest.migration import is_new
 from umbel.rounds import events as ev
 from umbel.rounds.view import View
 from umbel.sdk.questions import RESULT_FILE
@@ -83,7 +84,7 @@ class ProgramServer:
         self._folder = ProgramFolder(options.state, options.uid)
         self._saved = self._folder.load()
         self._ended_before = bool(self._saved.outcome)
-        self._program = ProgramProcess(job.spec, options.paths, self._folder)
+        self._program = ProgramProcess(job.spec, options.paths, self._folder, is_new_job=is_new(job))
         silos = SiloTable(listed or job, self._folder.saved_silos)
         self._folder.silos = silos
         silos.restore_final(options.state, ended=self._ended_before)

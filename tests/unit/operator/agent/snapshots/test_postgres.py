@@ -108,7 +108,7 @@ def test_a_zone_without_a_name_moves_no_row_to_another_day(
     assert "?options=-ctimezone=Europe/Berlin" in take_in(zone, after_midnight, "parquet").message
     assert take_in(zone, "SELECT 1 AS ward", "parquet").rows == 1
     for snapshot in (take_in(zone, after_midnight, "csv"), take_in("Africa/Cairo", after_midnight, "parquet")):
-        with Table.open(tmp_path / snapshot.file, {"seen": {"date": True}}) as table:
+        with Table.open(tmp_path / snapshot.file, {"seen": {"date": True}}, {"timeZone": "Europe/Berlin"}) as table:
             (batch,) = table.batches()
         assert batch["seen"].tolist() == [(date(2020, 6, 1) - date(1970, 1, 1)).days]
 

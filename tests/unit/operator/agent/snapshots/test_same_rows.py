@@ -110,8 +110,8 @@ def test_from_a_database(
     [
         ("spark-parquet", {"timeZone": ZONE}),
         ("duckdb-parquet", {"timeZone": ZONE}),
-        ("spark-csv", {"escape": "backslash", "decimal": "."}),
-        ("duckdb-csv", {"decimal": "."}),
+        ("spark-csv", {"escape": "backslash", "timeZone": ZONE, "decimal": "."}),
+        ("duckdb-csv", {"timeZone": ZONE, "decimal": "."}),
     ],
 )
 def test_from_a_folder(export: str, needed: dict[str, str], tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
