@@ -2891,7 +2891,9 @@ spec:
                   timeoutSeconds:
                     description: 'Time from the opening of a round to its deadline. An absent silo is
                       waited for about one round, and at most this long. Raising it extends the open round;
-                      lowering it applies from the next one. Default: 600.'
+                      lowering it applies from the next one. Default: 600. Except in a pool, the round
+                      is then extended, up to a day, while a connected silo is still working. A silo that
+                      has missed that gets no extension until it delivers again.'
                     type: integer
                     minimum: 1
                     maximum: 604800
@@ -3039,7 +3041,7 @@ spec:
                       reason: FieldValueForbidden
                   timeoutSeconds:
                     description: 'Time from the opening of an evaluation to its deadline. Default: rounds.timeoutSeconds,
-                      at least 120; 120 in a pool.'
+                      at least 120, and extended like a round; 120 in a pool.'
                     type: integer
                     minimum: 1
                     maximum: 604800

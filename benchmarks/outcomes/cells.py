@@ -17,7 +17,7 @@ import umbel
 from umbel.report import records
 
 QUICK_SECONDS = 100
-SLOW_SECONDS = 2160  # the default deadline stops such a silo after a quarter of its steps
+SLOW_SECONDS = 2160  # a deadline of 600 s stops such a silo after a quarter of its steps
 
 
 @dataclass(frozen=True)

@@ -525,7 +525,8 @@ def _open_evaluation(state: State, *, only_tests: bool = False) -> bool:
     evaluation.only_tests = only_tests
     evaluation.test_silos = state.membership.test_silos
     evaluation.is_initial = _initial_evaluation_due(state)
-    evaluation.is_final = only_tests or _has_last_model(state) or state.saved.is_closed
+    ends_scripts = state.saved.is_closed or 0 < state.saved.script_rounds == state.saved.committed
+    evaluation.is_final = only_tests or ends_scripts or _has_last_model(state)
     evaluation.awaits_test_silos = evaluation.is_final or evaluation.is_initial or state.settings.selects_by_metric
     if evaluation.is_initial and state.evaluation is not None:
         evaluation.attempt = state.evaluation.attempt + 1  # to the same task, a client would send its decline again

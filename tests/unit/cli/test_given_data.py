@@ -90,7 +90,7 @@ def test_an_integer_among_the_arguments_needs_no_quotes() -> None:
         ('"{lr}"', "1.0", "put it in quotes"),
         ("script: train.py", "client: train.py", "write script: train.py"),
         ("  silos:", "  strategy: FedAdam\n  silos:", "write strategy: {name: FedAdam}"),
-        ("  rounds:", "  rounds: 2\n  limits:", "write rounds: {total: 2}"),
+        ("  silos:", "  rounds: 2\n  silos:", "write rounds: {total: 2}"),
         ("sample.csv", "gone.csv", "save a few public or synthetic rows there"),
     ],
 )

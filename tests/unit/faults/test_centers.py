@@ -84,6 +84,18 @@ def test_every_center_is_in_every_round_and_evaluation_at_no_extra_budget(seed: 
     assert world.snapshot["charged"] == [ROUNDS, ROUNDS]
 
 
+@pytest.mark.parametrize("seed", range(8))
+def test_long_epochs_are_trained_in_full_without_a_timeout(seed: int) -> None:
+    """Epochs and evaluations outlast the default of 600 s, across queues, pauses, kills and restarts of the server."""
+    rng = random.Random(seed)
+    rounds = {"total": 2, "timeoutSeconds": None}
+    cluster = Cluster(trains=1500.0, evaluates=700.0, queue=900.0, between_preemptions=8000.0, kills=1.0)
+    clusters = [replace(cluster, trains=rng.uniform(700, 2000), pause_after=rng.choice((None, 60.0))) for _ in range(3)]
+    world = Centers(centers_job(3, "AsIs", rounds=rounds), clusters, seed, Faults(crash=0.002))
+    assert world.run(DEADLINE).reason == reasons.ALL_ROUNDS_COMMITTED
+    assert [(record["full"], record["evaluation"]["silos"]) for record in world.history] == [(3, 3)] * 2
+
+
 def test_time_in_a_queue_is_not_compute_time() -> None:
     world = Centers(centers_job(), [replace(QUEUED, between_preemptions=math.inf, limit=90.0)] * 3, seed=1)
     world.run(DEADLINE)

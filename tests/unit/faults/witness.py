@@ -19,7 +19,7 @@ from unit.faults.oracle import Taken
 
 from umbel.common.contracts.absence_timeout import patience_seconds
 from umbel.job import FederatedJob
-from umbel.manifest.resolve import gather_seconds
+from umbel.manifest.resolve import gather_seconds, longest_evaluation_seconds, longest_round_seconds
 from umbel.rounds import actions as do
 from umbel.tensors.layout import Layout
 
@@ -151,13 +151,14 @@ class Witness:
             self._since = None
             return
         self._since = now if self._since is None else self._since
-        rounds, evaluation = self._job.spec.rounds, self._job.spec.evaluation
+        rounds = self._job.spec.rounds
         grace = rounds.grace_seconds or 0.0
         gathering = gather_seconds(self._job.spec)
         # Only where every round asks every silo, an absent one is waited for as long as a round, up to one timeout.
         if rounds.gather_seconds is None and self._asks_every_silo():
             gathering = max(gathering, rounds.timeout_seconds)
-        bound = gathering + max(rounds.timeout_seconds + grace, evaluation.timeout_seconds) + SLACK
+        longest = max(longest_round_seconds(self._job.spec) + grace, longest_evaluation_seconds(self._job.spec))
+        bound = gathering + longest + SLACK
         if self._job.spec.privacy.secure_aggregation:
             bound += SUM_STEPS * patience_seconds(
                 self._job.spec.rounds.timeout_seconds, is_pool=bool(self._job.spec.pool)

@@ -59,13 +59,14 @@ def test_an_evaluation_closes_at_its_timeout() -> None:
     assert only(actions, do.CloseEvaluation).round == 1
 
 
-def test_an_evaluation_without_connected_members_closes_at_once_without_metrics() -> None:
+def test_an_evaluation_without_connected_members_waits_for_them() -> None:
     play = Play()
     play.join_all()
     play.updates("s0", "s1", "s2", "s3")
     play.leave("s0", "s1", "s2", "s3")
     play.wait(15)
-    assert kinds(play.committed()) == ["OpenEvaluation", "CloseEvaluation"]
+    assert kinds(play.committed()) == ["OpenEvaluation"]
+    assert play.reason == "WaitingForAbsentSilos"
 
 
 def test_a_member_that_reconnects_in_time_evaluates() -> None:

@@ -478,6 +478,16 @@ def test_the_final_evaluation_waits_for_a_queued_silo_that_the_quorum_does_not_n
     assert bool(of(play.evaluate("s0", "s1", "s2") + play.wait(DAY), do.CloseEvaluation)) is not waits
 
 
+def test_the_evaluation_of_a_scripts_last_epoch_waits_for_all_queued_silos() -> None:
+    play = centers(4, app={"script": "train.py", "sample": "s"}, rounds={"total": None})
+    play.engine.note_script_rounds(1)
+    play.join_all()
+    play.updates("s0", "s1", "s2", "s3")
+    play.requeue("s3")
+    play.committed()
+    assert of(play.evaluate("s0", "s1", "s2") + play.wait(DAY), do.CloseEvaluation) == []
+
+
 def end_scripts(play: Play, *silos: str) -> None:
     opened = last(play.done, do.OpenRound)
     for silo in silos:

@@ -39,6 +39,9 @@ def train(parameters, ctx):
 SLOW = {"seconds": 30, "spread": 1.0, "dropOut": 0.1}
 NUMBERED = {"population": 30, "cohort": 6, "dataset": "d-{client}", "device": SLOW}
 BUFFERED = {"total": 8, "mode": "Buffered"}
+HOURS = {"seconds": 20_000, "spread": 1.5}  # some silos need more than a day
+EXTENDED = {"total": 8, "quorum": 3, "partialUpdates": "Refuse"}
+LISTED = {"silos": 12, "activeDeadlineSeconds": 30 * 86_400}
 SCAFFOLD = {"name": "SCAFFOLD", "parameters": {"clientLearningRate": 0.1}}
 POOL = {"pool": {"name": "phones"}, "rounds": {"total": 8, "updates": 6}, "privacy": {"allowSmallCohort": True}}
 NOISE = {"unit": "Member", "epsilon": 8, "delta": 1e-3, "clip": 1}
@@ -99,11 +102,13 @@ def results(run: Path) -> list[bytes]:
         ({"privacy": {"differentialPrivacy": NOISE}, "model": {}}, NUMBERED),
         ({"privacy": {"secureAggregation": "Everyone"}}, {}),
         ({**POOL, "privacy": BOUNDED, "model": {}}, {**NUMBERED, "population": 70}),
+        ({"rounds": EXTENDED, **LISTED}, {"device": HOURS}),
+        ({"rounds": {**EXTENDED, "mode": "Buffered"}, **LISTED}, {"device": HOURS}),
     ],
     ids=[
         *("folders", "resting", "SCAFFOLD on disk", "Ditto", "Median", "buffered", "TopK", "Int4", "pool"),
         *("buffered pool", "buffered folders", "buffered deadlines", "abandoned rounds", "noise", "masks"),
-        "bounded pool",
+        *("bounded pool", "missed extensions", "buffered extensions"),
     ],
 )
 def test_two_interruptions_and_a_move_change_nothing(

@@ -13,7 +13,15 @@ from umbel.common.contracts.silo_rows import CONNECTED, DISCONNECTED, NONE, PAUS
 from umbel.job import FederatedJob, Pool
 from umbel.manifest.checks.risks import CONDITION as SETTINGS_AT_RISK
 from umbel.manifest.checks.risks import risks
-from umbel.rounds.reasons import EXTENDED, PREFLIGHT, PREPARING, WAITING_FOR_LEDGERS, WAITING_FOR_MEMBER_LIST
+from umbel.rounds.reasons import (
+    EXTENDED,
+    PREFLIGHT,
+    PREPARING,
+    QUORUM_NOT_CONNECTED,
+    WAITING_FOR_ABSENT_SILOS,
+    WAITING_FOR_LEDGERS,
+    WAITING_FOR_MEMBER_LIST,
+)
 from umbel_operator import names
 from umbel_operator.conditions import Condition, find, is_true, merge, seconds, shortened, timestamp
 from umbel_operator.health import HUB_NAMESPACE
@@ -400,11 +408,22 @@ def _progressing(view: JobView, pod: PodState, waiting: str) -> Condition:
         return Condition(type_, "True", answer["reason"], answer["message"])
     if not is_training(server):
         hint = "" if answer["reason"] in (PREFLIGHT, PREPARING, WAITING_FOR_LEDGERS) else _reachability(view)
+        hint += _describe_idle_allocations(view, answer)
         return Condition(type_, "True", reasons.WAITING_FOR_SILOS, _too_many_denials(view) or answer["message"] + hint)
     extension = answer["message"] if answer["reason"] == EXTENDED else ""
     return Condition(
         type_, "True", reasons.TRAINING, "; ".join(filter(None, (extension, _describe_absence(view, answer))))
     )
+
+
+def _describe_idle_allocations(view: JobView, answer: Mapping[str, Any]) -> str:
+    """Names the cost of waiting for a quorum, since not every job lets its clients pause."""
+    connected = {row.name for row in read_all(answer) if row.state == CONNECTED}
+    idle = sum(view.observed.silos[name].uses_slurm for name in connected & view.members)
+    if not idle or answer["reason"] not in (QUORUM_NOT_CONNECTED, WAITING_FOR_ABSENT_SILOS):
+        return ""
+    holds = "1 silo holds its Slurm allocation" if idle == 1 else f"{idle} silos hold their Slurm allocations"
+    return f"; {holds} meanwhile, unless you set spec.suspend"
 
 
 def _describe_absence(view: JobView, answer: Mapping[str, Any]) -> str:

@@ -21,7 +21,6 @@ from umbel.manifest.fields.scalars import METRIC
 from umbel.manifest.traits import Trait
 from umbel.sdk.context import Context, Dataset
 
-TIMEOUT_SECONDS = 3600  # Flower's default where it has one
 AGGREGATING_METRICS = (*FUNCTIONS[TRAIN], *FUNCTIONS[EVALUATE])
 
 
@@ -60,7 +59,9 @@ def _add_silos(job: Conversion, plan: ServerAppPlan, nodes: int | None) -> None:
         nodes = max(Privacy().min_cohort, min_nodes, settings[f"min_available_{unit}"])
         job.differences.append(f"pyproject.toml does not say how many nodes there are, so spec.silos has {nodes}.")
     updates = min(nodes, max(int(nodes * fraction), min_nodes))  # the size of Flower's sample
-    rounds = {"total": plan.rounds if updates else 0, "timeoutSeconds": math.ceil(plan.timeout or TIMEOUT_SECONDS)}
+    rounds = {"total": plan.rounds if updates else 0}
+    if plan.timeout:
+        rounds["timeoutSeconds"] = math.ceil(plan.timeout)
     if 0 < updates < nodes:
         rounds |= {"updates": updates, "overSelection": 1}
         job.differences.append(f"The {updates} silos of each round are drawn by spec.seed, not as Flower draws them.")

@@ -86,7 +86,8 @@ class Rounds(PartWithUnset):
         le=7 * DAY,
         description="Time from the opening of a round to its deadline. An absent silo is waited for about one "
         "round, and at most this long. Raising it extends the open round; lowering it applies from the next one. "
-        "Default: 600.",
+        "Default: 600. Except in a pool, the round is then extended, up to a day, while a connected silo is still "
+        "working. A silo that has missed that gets no extension until it delivers again.",
     )
     gather_seconds: Integer | None = Field(
         default=None,
@@ -146,7 +147,7 @@ class Evaluation(Part):
         ge=1,
         le=7 * DAY,
         description="Time from the opening of an evaluation to its deadline. Default: rounds.timeoutSeconds, at "
-        "least 120; 120 in a pool.",
+        "least 120, and extended like a round; 120 in a pool.",
     )
     initial: Flag | None = Field(
         default=None,

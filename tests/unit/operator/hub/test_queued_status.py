@@ -209,3 +209,10 @@ def test_the_hub_can_wake_every_client_on_slurm() -> None:
     world = on_slurm()
     world.settle()
     assert client_of(world, SILOS[0])["spec"]["pausing"] == {"wake": ""}
+
+
+def test_a_job_without_its_quorum_names_the_idle_allocations() -> None:
+    world = on_slurm()
+    world.serve("Gathering", rounds=1, reason="QuorumNotConnected", silos=server_rows(absent=SILOS[1:]))
+    world.settle()
+    assert "1 silo holds its Slurm allocation" in world.condition("Progressing")["message"]
