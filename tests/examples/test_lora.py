@@ -32,9 +32,7 @@ def test_adapters_travel_and_peft_loads_them(tmp_path: Path) -> None:
     """With one silo, which spends more time on the import of the libraries than on its training. The server makes the
     frozen base model in another process, and the silo has to make the same."""
     job = shutil.copytree(FOLDER, tmp_path / "lora") / "job.yaml"
-    job.write_text(
-        re.sub(r"(rounds|steps): \d+", r"\1: 2", job.read_text().replace("First: false", "First: true"))
-    )
+    job.write_text(re.sub(r"(rounds|steps): \d+", r"\1: 2", job.read_text().replace("First: false", "First: true")))
     with_silos(job, "statements")
     run = complete(job, tmp_path / "run")
     first, second = (record["evaluate"]["loss"] for record in run.committed)

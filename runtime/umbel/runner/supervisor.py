@@ -17,7 +17,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -183,10 +183,12 @@ class Supervisor:
     def _take_stored_status(self) -> None:
         """Replaces the last poll, which may be old, with the status that the server has stored at its exit."""
         stored = read_stored(final_status.locate(self._run.endpoints))
-        if stored is not None and stored != self._status:
-            self._status = stored
-            if stored.phase in job_states.ENDED:
-                self._presenter.show(stored)
+        if stored is None:
+            return
+        stored = replace(stored, silos=self._status.silos if self._status else ())
+        if stored != self._status and stored.phase in job_states.ENDED:
+            self._presenter.show(stored)
+        self._status = stored
 
     async def _keep_server(self) -> None:
         restarts = Restarts(SERVER_DONE)

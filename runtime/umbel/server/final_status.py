@@ -17,7 +17,8 @@ def locate(endpoints: Path) -> Path:
 
 
 def store(options: Options, read_status: Callable[[], Mapping[str, Any]]) -> None:
-    """Writes the status beside the server's endpoints, if it has an observer."""
+    """Writes the status beside the server's endpoints, if it has an observer. The silos' rows have their own file."""
     if options.observer and options.endpoints:
+        status = {key: value for key, value in read_status().items() if key != "silos"}
         with contextlib.suppress(OSError):  # on a full disk, the observer keeps its last poll
-            files.replace(locate(options.endpoints), json.dumps(read_status()).encode())
+            files.replace(locate(options.endpoints), json.dumps(status).encode())
