@@ -1180,8 +1180,8 @@ spec:
                     description: >-
                       Keep the files that the code saves in its working directory, such as predictions,
                       on each silo's state volume. They never leave the silo, whose administrator copies
-                      them with `umbel agent files`. Default: false, and a pod's files are deleted with
-                      it.
+                      them with `umbel agent files`. Default: false, and a pod keeps only a script's files,
+                      once the job has ended.
                     type: boolean
                 default: {}
                 x-kubernetes-validations:

@@ -115,7 +115,7 @@ def run_client(
         click.echo(f"umbel: {error}", err=True)
         return exit_codes.STOPPED
     finally:
-        if scratch != Path(setup.state):
+        if scratch != Path(setup.state) and not ScriptCommand.of(setup.client):
             workdir.warn_of_loss(scratch)
 
 

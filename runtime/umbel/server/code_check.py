@@ -20,16 +20,21 @@ def served_digests(reference: str, paths: Sequence[str]) -> Mapping[str, str]:
     return dict(sorted(job_code.code_digests(folder).items())[:MAX_FILES]) if folder else {}
 
 
+def name_silos(silos: Collection[str]) -> str:
+    """Returns a list of silos for a warning, which is cut short if there are many."""
+    names = sorted(silos)[:MAX_NAMED_SILOS]
+    if len(silos) > len(names):
+        names.append(f"{len(silos) - len(names)} more")
+    return ", ".join(names)
+
+
 def warn_of_other_code(silos: Collection[str]) -> dict[str, str]:
     """Returns the warning by its kind; nothing if there are no such silos."""
     if not silos:
         return {}
-    names = sorted(silos)[:MAX_NAMED_SILOS]
-    if len(silos) > len(names):
-        names.append(f"{len(silos) - len(names)} more")
     return {
         OTHER_CODE: (
-            f"the code in {', '.join(names)} differs from the job's image; unless the change is intentional, the "
+            f"the code in {name_silos(silos)} differs from the job's image; unless the change is intentional, the "
             "silo's administrator must install the current files, which are listed in the client's log"
         )
     }

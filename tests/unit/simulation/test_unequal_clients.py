@@ -16,7 +16,7 @@ from .experiment import client, manifest, simulate
 
 def test_the_spread_weighs_all_clients_the_same(tmp_path: Path) -> None:
     client(tmp_path, tested="number(ctx)", metrics="loss=w * number(ctx), accuracy=number(ctx) / 20, size=number(ctx)")
-    metrics = [{"name": "accuracy", "better": "Higher"}, {"name": "size", "max": 10}]
+    metrics = [{"name": "accuracy", "better": "Higher"}, {"name": "size", "max": 10, "mean": True}]
     run = simulate(manifest(tmp_path, silos=20, metrics=metrics))
     first, last = run.history
     assert (first["loss"], first["loss mean"], first["loss clients"]) == pytest.approx((2870 / 210, 10.5, 20))

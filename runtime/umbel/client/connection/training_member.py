@@ -19,6 +19,7 @@ from umbel.client.protocol.messages import PROTOCOL_VERSIONS, TRAINING_FEATURES,
 from umbel.client.reporting import own_metrics
 from umbel.client.reporting.first_task import FirstTask
 from umbel.client.reporting.progress import RoundProgress
+from umbel.client.storage import saved_files
 from umbel.client.storage.data_history import DataHistory
 from umbel.client.storage.model_record import store_record
 from umbel.client.work.task_runner import TaskRunner
@@ -311,9 +312,14 @@ class TrainingMember(Member):
                 await asyncio.gather(listening, fetching, return_exceptions=True)
         else:  # for the log, since a change of the data may be why the job has failed
             await self._data.finish(self._code.job_uid, finished.model_version, self._code.examples)
+            await self._keep_saved_files()
 
     async def _store(self, link: Link, finished: pb.Finished) -> None:
-        """Stores the received model and says so. The server is not kept waiting for a slow `finished` of the user's."""
+        """Stores the received model and says so.
+
+        The server is not kept waiting for a slow `finished` of the user's, but it is for a script, which has yet to
+        save its files.
+        """
         data = await self._data.finish(self._code.job_uid, finished.model_version, self._code.examples)
         storing = asyncio.ensure_future(self._code.finish(finished))
         try:
@@ -327,11 +333,18 @@ class TrainingMember(Member):
                 transfer = self._code.transfer
                 shared = transfer.down.views(transfer.job.query.model_in(transfer.model))
                 await asyncio.to_thread(store_record, self._code.folders[0], finished.record_json, shared, data)
+            if self._code.is_script:
+                await asyncio.wait({storing})
+            are_files_kept = await self._keep_saved_files()
             with contextlib.suppress(TransportError):  # the server may be gone
-                await link.send(stored())
+                await link.send(stored(files_not_kept=not are_files_kept))
             log.info("the final model is in %s", await storing)
         finally:
             storing.cancel()
+
+    async def _keep_saved_files(self) -> bool:
+        """Returns False if a script's files do not fit into the silo's state."""
+        return not self._code.is_script or await asyncio.to_thread(saved_files.keep, *self._code.folders)
 
 
 async def _until_ended(messages: AsyncIterator[pb.ServerMessage]) -> None:

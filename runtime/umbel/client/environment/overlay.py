@@ -89,6 +89,17 @@ class Overlay:
             with contextlib.suppress(OSError):
                 os.rmdir(folder)
 
+    def list_written(self) -> Iterator[Path]:
+        """Yields the regular files that were written here."""
+        for folder, _, names in os.walk(self.path):
+            for path in (Path(folder, name) for name in names):
+                if path.is_symlink() or not path.is_file():
+                    continue
+                with contextlib.suppress(OSError):  # the source has no such file
+                    if self._is_link_or_unmodified_copy(path):
+                        continue
+                yield path
+
     def audit(self, event: str, arguments: tuple[Any, ...]) -> None:
         """Replaces links before Python writes through them or walks the overlay. A hook for `sys.addaudithook`."""
         if event not in EVENTS:

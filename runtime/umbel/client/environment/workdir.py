@@ -38,6 +38,12 @@ def warn_of_loss(parent: Path) -> None:
         log.warning("the files that the job's code has saved are deleted with this pod; spec.app.keepFiles keeps them")
 
 
+def list_saved(parent: Path) -> dict[str, Path]:
+    """Returns the files that the code has saved in the working directory below ``parent``, by their relative paths."""
+    overlay = _overlay(parent)
+    return {str(path.relative_to(overlay.path)): path for path in overlay.list_written()}
+
+
 def warn_if_full(state: Path) -> None:
     """For a failure of the user's code. Libraries have errors of their own for a full disk, which may not name it."""
     with contextlib.suppress(OSError):

@@ -22,6 +22,7 @@ from umbel.client.reporting.time_totals import Timekeeper
 from umbel.client.storage.tensor_files import remove_unfinished
 from umbel.common.contracts.failure_report import Failure
 from umbel.common.contracts.protocol_features import SECURE_AGGREGATION
+from umbel.common.contracts.script_command import ScriptCommand
 from umbel.privacy.noise import Noise
 from umbel.sdk.data_names import ranks
 from umbel.sizing.silo import check_silo, silo_needs
@@ -90,6 +91,10 @@ class UserCode:
     @property
     def dataset_path(self) -> str | None:
         return self._process.setup.data
+
+    @property
+    def is_script(self) -> bool:
+        return ScriptCommand.of(self._process.setup.client) is not None
 
     @property
     def folders(self) -> tuple[Path, Path]:

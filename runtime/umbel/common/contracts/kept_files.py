@@ -1,4 +1,4 @@
-"""What an agent and its client agree on for ``spec.app.keepFiles``."""
+"""What an agent and its client agree on for the files that a job's code saves."""
 
 from __future__ import annotations
 
@@ -9,3 +9,4 @@ FOLDER = ".umbel-work/1/2/3"
 # Lists the job's own files that Umbel has copied there, each as a line of JSON with its path, size and time. As long as
 # such a copy is unchanged, it is not one of the files that the code has saved.
 COPIES = ".umbel-work/.copies"
+INCOMPLETE = ".umbel-work/.incomplete"  # the file that a pod is copying there

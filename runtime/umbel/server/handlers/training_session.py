@@ -224,6 +224,8 @@ class TrainingSession(MemberSession):
             case "decline":
                 self._declined(message.decline)
             case "stored":
+                if message.stored.files_not_kept:
+                    self._sessions.silos.lost_files(self._silo)
                 self._sessions.stored(channel)
             case "leaving":
                 self._driver.feed(ev.Leaving(channel.silo, channel.number, message.leaving.requeues))

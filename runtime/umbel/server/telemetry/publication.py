@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -21,7 +21,7 @@ from umbel.core.round_record import RoundRecord
 from umbel.job import FederatedJob
 from umbel.rounds.reasons import RELEASING, UNMASKING, WAITING_FOR_ABSENT_SILOS, WAITING_FOR_QUEUED_SILOS
 from umbel.rounds.view import View
-from umbel.server.code_check import warn_of_other_code
+from umbel.server.code_check import name_silos, warn_of_other_code
 from umbel.server.released_rounds import ReleasedRounds, without_silos
 from umbel.server.storage.checkpoint_store import FULL, CheckpointInfo
 from umbel.server.storage.history import History
@@ -239,6 +239,7 @@ class Publication:
         left = view.seconds_left
         rows = self.silos.rows(view.phase, view.reason)
         warnings = {**warn_of_other_code(self.silos.with_other_code), **view.warnings}
+        warnings |= _warn_of_lost_files(self.silos.with_lost_files)
         if self.output_warning and view.phase not in job_states.ENDED:
             warnings[OUTPUT_NOT_WRITABLE] = self.output_warning
         return {
@@ -325,6 +326,14 @@ class Publication:
             self._metrics.set(MISSING_SILOS, view.rounds_without_a_silo, phase="train")
             self._metrics.set(MISSING_SILOS, view.rounds_with_late_evaluations, phase="evaluate")
         return self._metrics.text()
+
+
+def _warn_of_lost_files(silos: Collection[str]) -> dict[str, str]:
+    text = (
+        f"the files that the script has saved did not all fit in {name_silos(silos)}; save fewer files, or ask the "
+        "silo's administrator for more room (state.size in the site file)"
+    )
+    return {"FilesNotKept": text} if silos else {}
 
 
 def _privacy(job: FederatedJob) -> dict[str, Any]:

@@ -98,6 +98,7 @@ class SiloTable:
         self._tests = Attendance.read(given.get("tests", {}), known=known)  # a test silo's rounds are evaluations
         self._tested: set[str] = set()  # in the open evaluation
         self.with_other_code = set(given.get("otherCode", ()))  # those whose copy has differed from the image's
+        self.with_lost_files: set[str] = set()  # those in which the script's saved files did not fit
         self._joined = set(given.get("joined", ()))
         self._ever_failed = {name: Failure(**failure) for name, failure in given.get("failed", {}).items()}
         # An evaluation job asks again only if it has published nothing, so a second evaluation replaces the first.
@@ -131,6 +132,10 @@ class SiloTable:
     def runs_other_code(self, silo: str) -> None:
         if self._listed:
             self.with_other_code.add(silo)
+
+    def lost_files(self, silo: str) -> None:
+        if self._listed:
+            self.with_lost_files.add(silo)
 
     def passed_preflight(self, silo: str) -> None:
         """Records a passed preflight: any earlier failure was fixed before training began."""
