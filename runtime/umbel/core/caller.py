@@ -23,7 +23,8 @@ from typing import Any
 import numpy as np
 
 from umbel.aggregation.query import put_vector, vector_of
-from umbel.core import example_dp, proximal_notice, silo_state
+from umbel.common.contracts import failure_codes
+from umbel.core import example_dp, proximal_use, silo_state
 from umbel.core.silo_state import USER, State
 from umbel.core.task_batch import Bytes, FailedCall, JoinedJob, Measurement, TaskBatch, TrainedBatch, row
 from umbel.core.training_notes import collect_notes
@@ -58,9 +59,6 @@ NARROWED = (
     "came back from training in half precision, but the job's model has higher precision, so small updates are lost; "
     "train in the job's dtype, or convert the spec.model.initial file to your model's dtype"
 )
-PRIVATE_GRADIENT = (
-    "a private tensor in `Update.from_gradients` is stored unchanged; pass its new value, not its gradient"
-)
 
 
 class Unfinished(ReturnError):
@@ -86,6 +84,7 @@ class Caller(ABC):
         self.follows = follows
         self._copy = WorkingCopy(job.model, job.local_parameters, working, working)
         self._has_changed_model = False  # in any training so far
+        self._has_read_mu = False
 
     @abstractmethod
     def client(self, silo: str) -> Client: ...
@@ -201,14 +200,10 @@ class Caller(ABC):
 
         # The algorithm's additions can be applied to a single gradient afterwards, but not to the steps of a training.
         if update.gradients:
-            if not old_private.keys().isdisjoint(update.parameters):
-                self.remark(silo, MODEL, PRIVATE_GRADIENT, PRIVATE_GRADIENT)
             if call.gradient_additions.needed and not call.gradient_additions.used:
                 self._add_gradient_terms(batch, index)
         else:
-            self.require_used(call.gradient_additions, "fit")
-            if proximal_notice.is_ignored(context.strategy_parameters):
-                self.remark(silo, MODEL, f"`fit` {proximal_notice.IGNORED}", proximal_notice.IGNORED)
+            self.require_terms(call.gradient_additions, context.strategy_parameters)
 
         # A model that has converged may come back unchanged. So that is suspicious only until the first change.
         if not self._has_changed_model:
@@ -235,10 +230,13 @@ class Caller(ABC):
             gradient += batch.parameters["mu"] * distance
         put_vector(layout, self.working, gradient)
 
-    def require_used(self, additions: GradientAdditions, method: str) -> None:
+    def require_terms(self, additions: GradientAdditions, parameters: Mapping[str, float]) -> None:
+        """Raises WrongResult if a training has not looked at what the strategy adds to the gradients."""
+        self._has_read_mu |= not proximal_use.is_ignored(parameters)  # the client may keep it for later rounds
+        if not self._has_read_mu:
+            raise WrongResult(failure_codes.STRATEGY_TERM_IGNORED, "spec.strategy.parameters.mu")
         if additions.needed and not additions.used:
-            remedy = "create umbel.Proximal there, and add its `gradient` to yours"
-            raise Unsuitable(f"`{method}` ignores what {self.job.algorithm} adds to the gradients; {remedy}")
+            raise WrongResult(failure_codes.STRATEGY_TERM_IGNORED, self.job.algorithm)
 
     def compute_training_losses(self, batch: TaskBatch) -> list[float | FailedCall]:
         """Returns each client's loss on its training data, or why it has none."""
@@ -314,7 +312,7 @@ class Caller(ABC):
             silo,
             call,
             round=batch.round,
-            strategy_parameters=proximal_notice.for_client(batch.parameters),
+            strategy_parameters=proximal_use.for_client(batch.parameters),
             state=silo_state.part(state, USER, copy=self._reuses_state(batch)) if state else {},
         )
 

@@ -11,8 +11,7 @@ from typing import Any, cast
 import numpy as np
 
 from umbel.aggregation.query import tensors_of
-from umbel.core import proximal_notice, silo_state
-from umbel.core.caller import MODEL
+from umbel.core import proximal_use, silo_state
 from umbel.core.task_batch import Bytes, FailedCall, JoinedJob, Measurement, TaskBatch, TrainedBatch, copies
 from umbel.sdk.api import Client
 from umbel.sdk.gradient_additions import GradientAdditions
@@ -55,14 +54,12 @@ class BatchedClients(OneByOne):
         )
         given = dict(parameters)
         after_step = partial(_show_row, work.after_step, given) if work.after_step else None
-        cohort = self._cohort(work, proximal_notice.for_client(work.parameters), additions, after_step)
+        cohort = self._cohort(work, proximal_use.for_client(work.parameters), additions, after_step)
         seed_globals(self.job.seed, work.round, work.silos[0])
         returned = self._call("fit_many", given, cohort)
         if not isinstance(returned, Updates):
             raise ClientError(f"`fit_many` returned {type(returned).__name__}; return umbel.Updates(parameters)")
-        self.require_used(additions, "fit_many")
-        if proximal_notice.is_ignored(cohort.strategy_parameters):
-            self.remark(work.silos[0], MODEL, f"`fit_many` {proximal_notice.IGNORED}", proximal_notice.IGNORED)
+        self.require_terms(additions, cohort.strategy_parameters)
         self._copy_back(returned.parameters, parameters)
         done, planned = cohort.steps_done
         metrics = self._split_metrics(work.silos, "fit", returned.metrics)

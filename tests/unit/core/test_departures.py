@@ -107,10 +107,11 @@ def test_a_failure_in_round_one_leaves_no_model(tmp_path: Path) -> None:
         ("ctx.strategy_parameters['mu']", False),
         ("dict(ctx.strategy_parameters)", False),
         ("ctx.strategy_parameters.copy()", False),
+        ("ctx.round == 1 and ctx.strategy_parameters['mu']", False),
     ],
 )
-def test_a_client_that_never_reads_mu_is_told(tmp_path: Path, line: str, ignored: bool) -> None:
+def test_a_client_that_never_reads_mu_fails_the_job(tmp_path: Path, line: str, ignored: bool) -> None:
     job = job_file(tmp_path, {}, strategy="FedProx")
     (tmp_path / "client.py").write_text(CLIENT.replace("ctx.progress(", f"{line}; ctx.progress("))
-    console, _ = simulated(job)
-    assert console.count("`fit` ignores spec.strategy.parameters.mu") == (1 if ignored else 0)
+    run = umbel.simulate(job, out=tmp_path / "out", quiet=True)
+    assert (run.outcome, run.code) == (("Failed", "StrategyTermIgnored") if ignored else ("Complete", ""))

@@ -237,8 +237,8 @@ def test_what_clients_keep_must_fit(tmp_path: Path) -> None:
 
 def test_a_client_that_ignores_the_correction_is_named(tmp_path: Path) -> None:
     strategy = Strategy(name="SCAFFOLD", parameters={"clientLearningRate": RATE})
-    with pytest.raises(CliError, match=r"`fit` ignores what SCAFFOLD adds to the gradients; create umbel\.Proximal"):
-        run(tmp_path, prepare(silos(strategy), {}, {}), COUNTING.replace("MANY", "False"), Notes())
+    _, result = run(tmp_path, prepare(silos(strategy), {}, {}), COUNTING.replace("MANY", "False"), Notes())
+    assert result.reason.startswith("StrategyTermIgnored")
 
 
 @pytest.mark.parametrize(

@@ -6,10 +6,6 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 MU = "mu"
-IGNORED = (
-    "ignores spec.strategy.parameters.mu, so it trains without the proximal term; create umbel.Proximal there, and add "
-    "its `gradient` to yours"
-)
 
 
 class _Watched(dict[str, float]):
@@ -31,6 +27,10 @@ class _Watched(dict[str, float]):
     def items(self) -> Any:
         self.read = True
         return super().items()
+
+    def values(self) -> Any:
+        self.read = True
+        return super().values()
 
 
 def for_client(parameters: Mapping[str, float]) -> dict[str, float]:
