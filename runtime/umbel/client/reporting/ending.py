@@ -69,7 +69,7 @@ def say_paused(reports: Iterable[Path], state: Path, token: str) -> None:
     Args:
         token: The token of this start outside a pod. It is stored, because Slurm forgets a job's exit code.
     """
-    log.info("idle for policy.pauseAfterSeconds; pausing until the job has work for this silo")
+    log.info("idle; pausing until the job has work for this silo")
     fields: dict[str, object] = {}
     with contextlib.suppress(OSError, ValueError, TypeError):  # the audit record takes the rounds from this message
         fields.update(json.loads((state / sent_rounds.SO_FAR).read_bytes()))
