@@ -10,6 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from umbel.common.contracts import job_states
+from umbel.common.contracts.script_length import UNCAPPED
 from umbel.common.contracts.silo_rows import SiloRow
 from umbel.manifest.changes import PRESENCE
 from umbel.provenance.digest import describe_stored_tensors
@@ -69,6 +70,8 @@ class ModelRecords:
     async def finish(self, ended: View, edits: Mapping[str, float], model: Path) -> None:
         """Completes the origin. The outcome is saved at once, because the digest of a large model takes a while."""
         edits = {name: value for name, value in edits.items() if name not in ("suspend", *PRESENCE) and value != UNSET}
+        if edits.get("total") == UNCAPPED:  # the cap was removed
+            edits["total"] = ended.round
         self._origin = replace(self._with_ending(ended), edits=edits)
         self.save()
         try:

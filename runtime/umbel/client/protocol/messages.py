@@ -162,6 +162,7 @@ def reply(running: RunningTask, job_uid: str, result: Result, length: int, codec
     if isinstance(result, DeclinedReply) and result.done:
         decline = running.declined(pb.DECLINE_DONE)
         decline.late_report = result.late_report
+        decline.cut_short = result.cut_short
         return decline
     if isinstance(result, DeclinedReply):
         decline = running.declined(pb.DECLINE_UNSUPPORTED if result.unsupported else pb.DECLINE_ERROR)
