@@ -35,6 +35,11 @@ def describe_wait(state: State) -> str:
     return "other members are starting" if _list_failures(state) and state.awaits_starters() else ""
 
 
+def delays_round_1(state: State) -> bool:
+    """Whether round 1 waits for a preflight or for ledgers, which takes minutes at most."""
+    return state.awaits_ledgers or bool(describe_wait(state))
+
+
 def awaits_ledgers(state: State) -> bool:
     """Whether a silo has put off the debit of its privacy budget, which a failed preflight would have wasted. The
     first such answer starts the wait."""

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from umbel.rounds import extension
+from umbel.rounds import extension, preflight
 from umbel.rounds.attempt import DONE, NO_MASKS, Attempt, MemberProgress
 from umbel.rounds.state import Phase, State
 
@@ -170,8 +170,8 @@ def failed_by_queues(state: State, attempt: Attempt, *, deadline: bool) -> bool:
 
 
 def may_pause(state: State, silo: str) -> bool:
-    """Whether a connected silo has no work, and needs no session to become ready for its next task."""
-    is_ready = state.membership.is_available(silo) and silo not in state.preflight.undebited
+    """Whether a connected silo has no work. A pause for the others' preflights would cost it a way through a queue."""
+    is_ready = state.membership.is_available(silo) and not preflight.delays_round_1(state)
     return is_ready and applies(state) and not state.saved.outcome and silo not in list_awaited(state)
 
 

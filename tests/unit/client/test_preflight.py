@@ -27,8 +27,18 @@ pytestmark = pytest.mark.process
 SOURCE = """\
 import os, signal, threading, umbel
 
+def note(text):
+    with open(__file__ + ".trace", "a") as trace:
+        print(text, file=trace)
+
+note("import")
+
 class App(umbel.Client):
+    def evaluate(self, parameters, ctx):
+        return umbel.Evaluation(20, {{"loss": 1 / float(parameters["w"][0])}})
+
     def num_examples(self, ctx):
+        note("load")
         return 20
 
     def fit(self, parameters, ctx):
@@ -61,6 +71,29 @@ async def declared(folder: Path, fit: str, said: dict[str, object] | None = None
 
 async def test_code_that_fails_only_if_it_is_stopped_early_passes(tmp_path: Path) -> None:
     assert await declared(tmp_path, "for _ in range(2): 1 / len(list(ctx.steps(range(20))))") == 20
+
+
+EVALUATES = {"preflight": pb.Preflight(evaluates=True)}
+
+
+async def test_code_that_can_evaluate_only_a_trained_model_passes(tmp_path: Path) -> None:
+    assert await declared(tmp_path, 'parameters["w"] += 1', EVALUATES) == 20
+
+
+async def test_an_evaluation_that_also_fails_on_the_trained_model_fails(tmp_path: Path) -> None:
+    with pytest.raises(CodeFault, match="ZeroDivisionError"):
+        await declared(tmp_path, "pass", EVALUATES)
+
+
+async def test_the_code_is_started_once_for_the_trial_and_once_for_the_job(tmp_path: Path) -> None:
+    await declared(tmp_path, 'note("fit")')
+    assert (tmp_path / "study.py.trace").read_text().split() == ["import", "load", "fit", "import", "load"]
+
+
+async def test_a_batch_job_spends_none_of_its_time_limit_on_a_trial(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setenv("SLURM_JOB_ID", "7")
+    await declared(tmp_path, 'note("fit")')
+    assert (tmp_path / "study.py.trace").read_text().split() == ["import", "load"]
 
 
 async def test_a_call_that_takes_too_long_is_ended_and_passes(tmp_path: Path, monkeypatch) -> None:

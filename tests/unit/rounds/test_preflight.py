@@ -85,6 +85,21 @@ def test_ledgers_are_asked_for_only_when_round_1_could_open() -> None:
     assert of(play.tell(changed()), do.OpenRound)
 
 
+def may_pause(play: Play, silo: str) -> bool:
+    return bool(of(play.tell(ev.PauseAsked(silo, play.sessions[silo])), do.EndSession))
+
+
+def test_no_silo_gives_up_its_allocation_for_the_preflight_of_another() -> None:
+    assert not may_pause(waiting_for_s3(), "s0")
+
+
+def test_a_silo_that_has_put_off_its_debit_may_pause_while_the_quorum_is_missing() -> None:
+    play = Play(job(preflight=True))
+    play.tell(ev.PreflightChanged(running=frozenset(), failed={}, undebited=frozenset(["s0"])))
+    play.join("s0")
+    assert may_pause(play, "s0")
+
+
 def test_round_1_does_not_wait_for_ever_for_a_silo_that_never_debits() -> None:
     play = Play(job(preflight=True))
     play.tell(ev.PreflightChanged(running=frozenset(), failed={}, undebited=frozenset(["s3"])))

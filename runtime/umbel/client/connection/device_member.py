@@ -92,6 +92,9 @@ class DeviceMember(TrainingMember):
 
     # ---- between sessions
 
+    def _may_run_trial(self) -> bool:
+        return False  # a pool has no preflight
+
     async def _until_ready(self) -> None:
         if self._tasks.unanswered is not None:  # the result of a task is still due, as `onLoss` says
             return

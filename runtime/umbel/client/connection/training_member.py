@@ -35,6 +35,7 @@ from umbel.common.contracts.protocol_features import (
     PAUSING_IF_STALLED,
     SITE_WEIGHTS,
 )
+from umbel.common.processes import scheduler
 from umbel.privacy.participation_count import CountUnusable
 from umbel.tensors import allocator
 from umbel.tensors.layout import LayoutError
@@ -99,8 +100,21 @@ class TrainingMember(Member):
 
     async def _begin(self) -> None:
         allocator.keep_freed()  # for the frames of transfers
+        # The first Welcome says whether the code is needed for a preflight first, which has a process of its own.
+        if not self._may_run_trial():
+            await self._import_code()
+
+    async def _until_ready(self) -> None:
+        if self._failed_sessions:  # the server is not there yet, and a faulty import need not wait for it
+            await self._import_code()
+
+    async def _import_code(self) -> None:
         with self._first_task.preparing():
             await self._code.begin()
+
+    def _may_run_trial(self) -> bool:
+        """Under differential privacy no training is free of charge. A batch job needs its time limit for round 1."""
+        return not (self._protection.has_budget or scheduler.is_batch_job())
 
     def _session_ended(self) -> None:
         self._stop_pause_timer()
@@ -254,12 +268,12 @@ class TrainingMember(Member):
     async def _preflight(self, link: Link, welcome: pb.Welcome) -> tuple[str, bytes]:
         """Tries the user's code, if the job asks for that. Returns the digests of the model that it has fetched.
 
-        Under differential privacy no training is free of charge. Then, and while the silo's rules allow no work, the
-        preflight is only the count of the examples with which a silo joins.
+        If the silo may not run a trial, or its rules allow no work now, the preflight is only the count of the examples
+        with which it joins.
         """
         preflight.remove_files(self._code)
         task = welcome.preflight.task
-        if not task.round or self._protection.has_budget or (self._guard and await self._guard.objection()):
+        if not task.round or not self._may_run_trial() or (self._guard and await self._guard.objection()):
             return "", b""
 
         async def fetch() -> None:
