@@ -18,7 +18,8 @@ BEGINNING = """\
 
 If the job's code would give a wrong model or wrong metrics, the job fails, and one of these codes is its reason. One
 listed silo is enough. In a pool, a quorum of devices has to report the code. Only the code leaves the silo, and the
-silo's log has the details.
+silo's log has the details. Some jobs [go on](../troubleshooting.md#a-silo-fails) after `UpdateNotFinite`,
+`UpdateOutOfRange` and failures that would give `CodeKeepsFailing`.
 
 The job keeps its checkpoints. Correct the code, and go on with `umbel run --resume DIR`, or on a hub with
 `spec.continueFrom`. This page is made from the code by `hack/codedoc.py`.

@@ -42,7 +42,7 @@ def test_a_complete_run_names_the_silos_that_failed(
     (tmp_path / "client.py").write_text(CLIENT)
     silos = [{"name": f"silo-{n}", "dataset": "d"} for n in range(1, 7)]
     spec = {"app": {"client": "client:app"}, "silos": silos, "rounds": {"total": 3, "quorum": 3}}
-    spec["server"] = {"transports": ["http"]}
+    spec |= {"server": {"transports": ["http"]}, "preflight": False}
     manifest = {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "j"}, "spec": spec}
     (tmp_path / "job.yaml").write_text(json.dumps(manifest))
     run = umbel.run(tmp_path / "job.yaml", out=tmp_path / "run", quiet=True)
@@ -73,15 +73,22 @@ for _ in script.rounds(range(2), model, examples=20):
 """
 
 
-def test_weights_that_became_nan_are_called_so(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("settings", "outcome"),
+    [({}, "Failed"), ({"preflight": False}, "Failed"), ({"preflight": False, "rounds": {"quorum": 3}}, "Complete")],
+    ids=["in the preflight", "in round 1", "with a quorum"],
+)
+def test_weights_that_became_nan_are_called_so(settings: dict[str, object], outcome: str, tmp_path: Path) -> None:
     (tmp_path / "train.py").write_text(DIVERGING)
     (tmp_path / "good.txt").write_text("1\n2\n")
     (tmp_path / "gaps.txt").write_text("1\nnan\n")
     silos = [{"name": name, "dataset": "gaps" if name == "d" else "good"} for name in "abcd"]
     app = {"script": "train.py", "args": ["{data}"], "sample": "good.txt"}
-    spec = {"app": app, "silos": silos, "rounds": {"total": 2, "quorum": 3}}
+    spec = {"app": app, "silos": silos, **settings}
     manifest = {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "j"}, "spec": spec}
     (tmp_path / "job.yaml").write_text(json.dumps(manifest))
     data = {name: tmp_path / f"{name}.txt" for name in ("good", "gaps")}
     run = umbel.run(tmp_path / "job.yaml", data=data, out=tmp_path / "run", quiet=True)
-    assert [text for text in run.warnings if "the weights in d became NaN or infinite (NotFiniteError)" in text]
+    assert (run.outcome, run.code) == (outcome, "UpdateNotFinite" if outcome == "Failed" else "")
+    assert bool(run.model) == (outcome == "Complete")
+    assert [text for text in run.warnings if text.startswith("UpdateNotFinite in d: ")]

@@ -119,10 +119,9 @@ def _rounds(spec: Spec) -> Rounds:
         # This must not grow with long rounds: it would cut short a training that finishes in time, and so change the
         # model. A silo adds the time for its own upload; see `umbel.core.stopping_time`.
         grace = min(60.0, max(1.0, rounds.timeout_seconds / 10))
-    return rounds.model_copy(
+    return rounds.assuming(quorum=quorum).model_copy(
         update={
             "updates": updates,
-            "quorum": quorum,
             "over_selection": rounds.over_selection or _everybody(spec),
             "grace_seconds": grace,
             "partial_updates": _partial_updates(spec),

@@ -1,47 +1,90 @@
-"""Decides when failures of the job's code end the job, although a quorum is left."""
+"""Decides when failures of the job's code end the job, although a quorum is left.
+
+A failure code of one listed silo always does. In a pool, a quorum of devices has to report the same code while no
+device delivers a result of that kind, so that a few devices cannot end the job.
+
+A job that needs every silo also ends at the first update that is not finite or out of range, and before a second round
+in a row, or its only round, is committed without a silo whose code has failed. Absent silos are not counted here.
+"""
 
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Callable
 
 from umbel.common.contracts import failure_codes, job_states
 from umbel.common.contracts.failure_codes import FailureCode
 from umbel.job import FederatedJob
+from umbel.manifest import strategies
+from umbel.manifest.traits import Trait
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
+from umbel.rounds.settings import RoundSettings
 
 LEAST_DEVICES = 2  # that have to report a code, whatever the quorum
+ROBUST = (Trait.DROPS_EXTREMES, Trait.NEIGHBOURS)
 
 
 class FailingCode:
-    """The failures of the job's code since this process started.
+    """The failures of the job's code since this process started."""
 
-    One listed silo's code fails the job. In a pool, a quorum of devices has to report the same code while no device
-    delivers a result of that kind, so that a few devices cannot end the job.
-    """
-
-    def __init__(self, job: FederatedJob) -> None:
-        self._is_pool = job.spec.pool is not None
+    def __init__(self, job: FederatedJob, settings: RoundSettings) -> None:
+        self._spec = job.spec
+        self._settings = settings
         self._devices: dict[str, defaultdict[FailureCode, set[str]]] = {}  # by the kind of task
+        self._failed: set[str] = set()  # in a training since the last commit
+        self._gave_up: set[str] = set()  # and have not joined since
+        self._left_out: set[str] = set()  # of a committed round, and without an update since
 
-    def note_failure(self, event: ev.CodeFailed, quorum: int) -> do.Finish | None:
+    @property
+    def _needs_every_silo(self) -> bool:
+        """An author who sets a quorum or a robust strategy accepts a model without some silos. Under differential
+        privacy, the job's outcome must not depend on a silo's data."""
+        spec = self._spec
+        is_robust = any(strategies.has(spec.strategy.name, trait) for trait in ROBUST)
+        return not (self._settings.has_quorum or is_robust or spec.pool or spec.privacy.differential_privacy)
+
+    def note_failure(self, event: ev.CodeFailed) -> do.Finish | None:
         """Returns the job's end, if this failure causes it."""
         code = failure_codes.look_up(event.code)
-        if code is None:
+        if code in failure_codes.OF_UPDATES:
+            return _fail(code) if code and self._needs_every_silo else None
+        if code is not None:
+            return self._count_device(event, code) if self._spec.pool else _fail(code)
+        if event.during == "evaluation" or event.silo in self._spec.test_silos or not self._needs_every_silo:
             return None
-        if not self._is_pool:
-            return _fail(code)
+        (self._gave_up if event.during == "start" else self._failed).add(event.silo)
+        return _fail(failure_codes.CODE_KEEPS_FAILING) if event.silo in self._left_out else None
+
+    def _count_device(self, event: ev.CodeFailed, code: FailureCode) -> do.Finish | None:
         if event.during == "start":  # a device that is restarted again and again may have a new name each time
             return None
         devices = self._devices.setdefault(event.during, defaultdict(set))[code]
         devices.add(event.silo)
-        return _fail(code) if len(devices) >= max(quorum, LEAST_DEVICES) else None
+        return _fail(code) if len(devices) >= max(self._settings.quorum, LEAST_DEVICES) else None
+
+    def check_commit(self, is_member: Callable[[str], bool]) -> do.Finish | None:
+        """Returns the job's end if the open round, which has its quorum, must not be committed."""
+        if not (self._failed or self._gave_up) or not self._needs_every_silo:
+            return None
+        failing = self._failed | self._gave_up
+        lost = failing if self._settings.total == 1 else failing & self._left_out
+        return _fail(failure_codes.CODE_KEEPS_FAILING) if any(map(is_member, lost)) else None
+
+    def note_join(self, silo: str) -> None:
+        self._gave_up.discard(silo)
 
     def note_update(self, silo: str) -> None:
         self._devices.pop("training", None)
+        self._failed.discard(silo)
+        self._left_out.discard(silo)
 
     def note_evaluation(self) -> None:
         self._devices.pop("evaluation", None)
+
+    def note_commit(self) -> None:
+        self._left_out |= self._failed | self._gave_up
+        self._failed.clear()
 
 
 def _fail(code: FailureCode) -> do.Finish:

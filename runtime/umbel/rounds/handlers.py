@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from umbel.common.contracts import job_states
+from umbel.common.contracts import failure_codes, job_states
 from umbel.common.contracts.failure_report import MEMORY
 from umbel.rounds import actions as do
 from umbel.rounds import budget, held_evaluations, judging, killed_clients, queued_silos, reasons, scripts, transitions
@@ -129,6 +129,7 @@ def _on_joined(state: State, event: ev.Joined) -> None:
     if replaced == event.session:  # the silo has a newer session already
         return
     state.leaving.pop(event.silo, None)
+    state.failing_code.note_join(event.silo)
     budget.note_client(state, event.silo, repeats_for_free=event.repeats_for_free)
     if membership.end_outage(state.now) and not state.settings.gather_is_set:
         state.gathering_since = state.now  # or a round would open with the first quorum that is back
@@ -160,7 +161,14 @@ def _send_open_task(state: State, event: ev.Joined, *, was_expected: bool) -> No
 
 def _on_code_failed(state: State, event: ev.CodeFailed) -> None:
     if state.membership.is_member(event.silo):
-        state.end = state.end or state.failing_code.note_failure(event, state.settings.quorum)
+        state.end = state.end or state.failing_code.note_failure(event)
+        _refuse_commit_without_failing_silos(state)
+
+
+def _refuse_commit_without_failing_silos(state: State) -> None:
+    attempt = state.attempt_in_training()
+    if state.end is None and attempt is not None and attempt.accepted >= attempt.quorum:
+        state.end = state.failing_code.check_commit(state.membership.is_member)
 
 
 def _on_pause_asked(state: State, event: ev.PauseAsked) -> None:
@@ -238,6 +246,7 @@ def _on_update_arrived(state: State, event: ev.UpdateArrived) -> None:
     if state.settings.extension:
         state.membership.overruns.note_result(event.silo, evaluation=False)
     state.failing_code.note_update(event.silo)
+    _refuse_commit_without_failing_silos(state)
     state.membership.note_result(event.silo)
     state.saved.resumed |= event.resumed and state.settings.has_script
     if state.settings.has_script:
@@ -252,6 +261,8 @@ def _on_update_spoiled(state: State, event: ev.UpdateSpoiled) -> None:
     if attempt is not None and event.reason != "TRUNCATED":
         state.membership.confirm_task(event.silo)
         attempt.finish(event.silo, MemberProgress.REJECTED, event.reason)
+        if code := failure_codes.BY_REJECTION.get(event.reason):
+            _on_code_failed(state, ev.CodeFailed(event.silo, code.name, "training"))
 
 
 def _on_declined(state: State, event: ev.Declined) -> None:
@@ -356,6 +367,7 @@ def _on_committed(state: State, event: ev.Committed) -> None:
         return
     state.saved.commit(attempt.number, attempt.planned, state.outcomes)
     state.apply_timeouts()
+    state.failing_code.note_commit()
     state.saved.unchanged += not event.changed
     state.saved.closed_unchanged = state.saved.is_closed and not (event.changed or attempt.by_trainer)
     if state.saved.is_closed and event.changed:  # the last loss is that of a model which the job has given up

@@ -87,6 +87,7 @@ class RoundSettings:
     def _read_editable_values(self) -> None:
         """Set the values that may be edited. No edit, not even a stored one, goes below the least quorum."""
         self.quorum = max(int(self._value("quorum")), self.least_quorum)
+        self.has_quorum = bool(self._value("hasQuorum"))
         self.total = int(self._value("total"))
         self.has_total = bool(self._value("hasTotal"))
         self.active_deadline = self._value("activeDeadlineSeconds")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from umbel.common.contracts.failure_codes import UPDATE_NOT_FINITE
 from umbel.errors import UmbelError
 
 
@@ -11,3 +12,5 @@ class ReturnError(UmbelError, ValueError):
 
 class NotFiniteError(ReturnError):
     """The error for a result that has NaN or infinity. A job's author may learn this name, and never the text."""
+
+    code = UPDATE_NOT_FINITE

@@ -112,6 +112,8 @@ class EngineDriver:
     # ---- what members do
 
     def feed(self, event: ev.Event) -> None:
+        if isinstance(event, ev.UpdateSpoiled):
+            self._sessions.silos.rejected(event.silo, event.reason)
         self.coordinator.handle(event)
         self._after_event()
 

@@ -77,6 +77,7 @@ class AnswerHandler:
         scalars = trained.scalars[place]
         fault = (self._needs_scalars and self._server.missing_scalar(scalars)) or examined.fault
         if fault:
+            self._silos.rejected(silo, fault)
             self._feed(ev.UpdateSpoiled(silo, *attempt, fault))
             return self._report_rejection(silo, "update", fault)
         done = trained.done[place]
@@ -170,6 +171,8 @@ class AnswerHandler:
         self._complain(f"{silo}: {fault}")
         if fault.failure is not None:
             self._silos.failed(silo, kind, fault.failure)
+            if kind == TRAINING and not fault.after_loop:
+                self._feed(ev.CodeFailed(silo, fault.failure.code, "training"))
         return FAILED_AFTER_LOOP if fault.after_loop and kind == TRAINING else "DECLINE_ERROR"
 
     def _report_rejection(self, silo: str, what: str, fault: str) -> None:

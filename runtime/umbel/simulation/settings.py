@@ -306,6 +306,8 @@ def _build_plan(job: FederatedJob, settings: SimulationSettings, given: Spec) ->
     if strategies.has(spec.strategy.name, Trait.EVERY_UPDATE):  # the cohort trains at once, and each update is a round
         changed = {"mode": "Buffered", "updates": 1, "quorum": 1, "over_selection": float(cohort)}
         privacy = privacy.model_copy(update={"min_examples": 1})
+    if silos and not given.rounds.has_quorum:  # numbered clients may fail, like a pool's devices
+        rounds = rounds.assuming(quorum=changed.pop("quorum"))
     rounds = rounds.model_copy(update=changed)
     seed = spec.seed if settings.seed is None else settings.seed
     parameters = strategy_parameters(given, rounds)

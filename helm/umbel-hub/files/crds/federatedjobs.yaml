@@ -2882,8 +2882,9 @@ spec:
                     maximum: 10000
                     format: int64
                   quorum:
-                    description: 'Minimum number of updates with which a round is committed. Default:
-                      2/3 of `updates`, at least privacy.minCohort.'
+                    description: 'Minimum number of updates with which a round is committed. If it is
+                      set, the job also goes on without silos whose code keeps failing. Default: 2/3 of
+                      `updates`, at least privacy.minCohort.'
                     type: integer
                     minimum: 1
                     maximum: 10000

@@ -20,6 +20,7 @@ from umbel.client.protocol.running_task import Reply, RunningTask, TaskWork
 from umbel.client.protocol.transfer import Transfer
 from umbel.client.reporting import notices, sent_rounds
 from umbel.client.reporting.explanations import too_few_for_results
+from umbel.common.contracts.failure_codes import OF_UPDATES, look_up
 from umbel.common.contracts.failure_report import DATA, Failure
 from umbel.common.contracts.protocol_features import (
     BY_SILO,
@@ -297,6 +298,8 @@ class Protection:
 
     async def seal(self, running: RunningTask, reply: Reply, transfer: Transfer) -> Reply:
         """Returns what may be sent of a result."""
+        if isinstance(reply, pb.Decline) and self.has_budget and look_up(reply.failure.code) in OF_UPDATES:
+            reply.failure.code = ""  # it depends on the data, and has no noise
         if isinstance(reply, pb.Evaluation) and self.noise is not None:
             self._store_evaluation(running.task, reply, transfer.sha256)
         if isinstance(reply, pb.UpdateHeader) and self._upload_note is not None:

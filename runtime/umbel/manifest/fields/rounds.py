@@ -76,8 +76,8 @@ class Rounds(PartWithUnset):
         default=None,
         ge=1,
         le=MAX_UPDATES,
-        description="Minimum number of updates with which a round is committed. Default: 2/3 of `updates`, at "
-        "least privacy.minCohort.",
+        description="Minimum number of updates with which a round is committed. If it is set, the job also goes on "
+        "without silos whose code keeps failing. Default: 2/3 of `updates`, at least privacy.minCohort.",
     )
     timeout_seconds: Integer = Field(
         default=600,
@@ -130,6 +130,11 @@ class Rounds(PartWithUnset):
     @property
     def has_total(self) -> bool:
         return self.is_set("total")
+
+    @property
+    def has_quorum(self) -> bool:
+        """Whether the author has set it. A resolved quorum is written as a number, so it is set after a dump."""
+        return self.is_set("quorum")
 
     @property
     def has_timeout(self) -> bool:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from umbel.aggregation.single_updates import SingleUpdateStrategy
 from umbel.algorithms.algorithm import Algorithm
+from umbel.common.contracts.failure_codes import UPDATE_OUT_OF_RANGE
 from umbel.common.contracts.failure_report import CODE, DATA, MEMORY, POLICY, Failure
 from umbel.common.contracts.protocol_features import (
     ALGORITHMS,
@@ -239,10 +240,15 @@ class TrainingSession(MemberSession):
                 return "PROTOCOL_ERROR"
         return None
 
+    def _failure_of(self, decline: pb.Decline, reason: str) -> Failure | None:
+        if decline.reason == pb.DECLINE_OUT_OF_RANGE and self._job.spec.privacy.differential_privacy is None:
+            return Failure(CODE, code=UPDATE_OUT_OF_RANGE.name)  # under masks, the silo checks its own update
+        return Failure(POLICY) if reason == BUDGET_SPENT else failures.from_message(decline.failure)
+
     def _declined(self, decline: pb.Decline) -> None:
         reason = pb.DeclineReason.Name(decline.reason) if decline.reason in pb.DeclineReason.values() else "UNSPECIFIED"
         evaluation = decline.phase == pb.EVALUATE
-        failure = Failure(POLICY) if reason == BUDGET_SPENT else failures.from_message(decline.failure)
+        failure = self._failure_of(decline, reason)
         kind = EVALUATION if evaluation else TRAINING
         has_failed = failure is not None or decline.reason in (pb.DECLINE_ERROR, pb.DECLINE_OUT_OF_RANGE)
         if self._sessions.fleet and has_failed:
@@ -250,7 +256,7 @@ class TrainingSession(MemberSession):
         if failure:
             self._sessions.silos.failed(self._silo, kind, failure)
             reason = failure.reason if failure.reason in (MEMORY, DATA) else reason
-        if failure and failure.reason != POLICY:
+        if failure and failure.reason != POLICY and (failure.code or not decline.after_loop):
             self._driver.feed(ev.CodeFailed(self._silo, failure.code, "evaluation" if evaluation else "training"))
         if decline.after_loop and not evaluation:
             reason = FAILED_AFTER_LOOP

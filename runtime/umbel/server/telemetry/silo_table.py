@@ -19,7 +19,7 @@ from typing import Any
 
 from umbel.common import files
 from umbel.common.contracts import failure_codes, job_states, silo_rows
-from umbel.common.contracts.failure_report import Failure
+from umbel.common.contracts.failure_report import CODE, Failure
 from umbel.common.contracts.silo_causes import CRASH_LOOP
 from umbel.common.contracts.silo_rows import SiloRow
 from umbel.job import FederatedJob
@@ -165,6 +165,12 @@ class SiloTable:
             streak.failed = streak.failed + 1
             streak.good = 0
             self._note_failure(silo, streak.last)
+
+    def rejected(self, silo: str, fault: str) -> None:
+        """The server has rejected an update. Under differential privacy, a fault of its values is not published."""
+        code = failure_codes.BY_REJECTION.get(fault)
+        if code and self._takes_exceptions:
+            self.failed(silo, TRAINING, Failure(CODE, code=code.name))
 
     def _note_failure(self, silo: str, failure: Failure) -> None:
         self._ever_failed[silo] = failure

@@ -55,6 +55,7 @@ def test_new_timeouts_reach_the_server_and_change_neither_its_pod_nor_a_client(p
         "graceSeconds": 90.5,
         "gatherSeconds": 900,
         "evaluationTimeoutSeconds": HOUR,
+        "hasQuorum": 0,
         "hasTimeout": 1,
         "hasTotal": 1,
     }
