@@ -31,6 +31,10 @@ class EndingSilo(PlayedSilo):
         self.run = script._run
         super().answer(*args, **kwargs)
 
+    def send(self, message: Any) -> None:
+        self.last_message = message
+        super().send(message)
+
     def play_to_end(self, study: Study, features: str) -> None:
         self.play(study, "backbone", features)
         assert self.run is not None
@@ -107,20 +111,20 @@ def test_a_test_silo_may_evaluate_in_half_precision(study: Study, features: str)
 
 @pytest.mark.frameworks
 @pytest.mark.parametrize(
-    ("features", "remarks"),
+    ("features", "is_unsent"),
     [
-        ("reloads", set()),
-        ("trainable", set()),
-        ("decays afterward", {"unsent frozen"}),
-        ("unfreezes afterward breaks", {"unsent frozen"}),
-        ("breaks casts", {"unsent frozen"}),
-        ("breaks new-head", set()),
+        ("reloads", False),
+        ("trainable", False),
+        ("decays afterward", True),
+        ("unfreezes afterward breaks", True),
+        ("breaks casts", True),
+        ("breaks new-head", False),
     ],
 )
-def test_what_leaves_the_jobs_model_correct_is_accepted(study: Study, features: str, remarks: set[str]) -> None:
+def test_what_leaves_the_jobs_model_correct_is_accepted(study: Study, features: str, is_unsent: bool) -> None:
     silo = EndingSilo()
     silo.play_to_end(study, f"local {features}")
-    assert silo.remarks == remarks
+    assert (silo.remarks, silo.last_message.late_report) == (set(), is_unsent)
 
 
 @pytest.mark.frameworks
