@@ -93,7 +93,7 @@ class State:
         self.takes_best_round = 0  # the one that closing updates have to name, once they have named several
         self.without_best: set[str] = set()  # the silos whose closing updates did not have the best weights
         self.leaving: dict[str, Leaving] = {}  # the connected silos that take no further task
-        self.failed_silos: frozenset[str] = frozenset()  # in the last attempt; see `queued_silos.list_failed`
+        self.failed_silos: frozenset[str] = frozenset()  # in the last attempt; see `queued_silos.list_unreliable`
         self.idle_seconds = 0.0  # with the next: totals of this process; see `RoundRecord`
         self.away_seconds = 0.0
         self.actions: list[do.Action] = []
@@ -126,6 +126,7 @@ class State:
         membership.timeout = self.settings.timeout
         if membership.test_silos and not membership.outside_quorum:  # code without a model evaluates while it loads
             membership.timeout = max(membership.timeout, self.settings.evaluation_timeout)
+            membership.loading_extension = self.settings.evaluation_extension
         membership.patience = self.settings.patience
         membership.waits_a_round = membership.patient and self.asks_every_silo()
         membership.full_round_seconds = self.saved.absences.full_round_seconds

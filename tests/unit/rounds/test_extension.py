@@ -215,3 +215,15 @@ def test_a_round_has_every_working_silo_and_ends_soon_after_the_last_one(seed: i
     play.wait(600.001)
     closed = last(play.done, do.Commit if delivered >= 3 else do.Abandon)
     assert (closed.attempt, closed.outcomes.full, closed.outcomes.timed_out) == (1, delivered, 0)
+
+
+@pytest.mark.parametrize(("dies", "waits"), [(False, DAY), (True, 60)])
+def test_code_that_evaluates_while_it_loads_has_the_extension_too(dies: bool, waits: int) -> None:
+    silos = [{"name": f"s{i}", "dataset": "d", "role": "Evaluate"} for i in range(4)]
+    spec = {"app": {"client": "c:app"}, "rounds": {"total": 0}, "silos": silos}
+    play = Play(resolve(parse(job_manifest("demo", spec))))
+    play.tell(ev.Loading("s3"))
+    play.join(*OTHERS, examples=20)
+    if dies:
+        play.tell(ev.Left("s3", 99))
+    assert seconds_until(play, do.OpenEvaluation) == waits
