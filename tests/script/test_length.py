@@ -8,8 +8,7 @@ from typing import Any
 
 import pytest
 from commands import umbel as command
-
-import umbel
+from safetensors.numpy import load_file
 
 from .played_silo import PlayedSilo
 from .study import Study
@@ -74,7 +73,7 @@ def test_a_run_that_is_resumed_to_its_end_loses_the_warning(tmp_path: Path) -> N
     run = study_of(tmp_path, "range(2)").run(*TRAIN, rounds=1)
     command("run", "--resume", run.path, "--rounds", "2")
     assert json.loads((run.path / "run.json").read_text())["warnings"] == []
-    assert umbel.attach(run.path).model["items"].tolist() == [2]
+    assert load_file(run.path / "model.safetensors")["items"].tolist() == [2]
 
 
 @pytest.mark.parametrize("how", ["simulate", "run"])

@@ -48,7 +48,7 @@ def _bounds(part: type[Part], field: str) -> tuple[int, int]:
 
 
 # The edits that say, as 1 or 0, whether the manifest sets a field, with that field's name.
-PRESENCE = {"hasTotal": "total", "hasTimeout": "timeoutSeconds", "hasQuorum": "quorum"}
+PRESENCE = {"hasTimeout": "timeoutSeconds", "hasQuorum": "quorum"}
 # The bounds of the numbers that may change while a server runs. Updates and quorum follow from the number of silos.
 EDIT_BOUNDS = {
     "total": _bounds(Rounds, "total"),
@@ -66,7 +66,6 @@ EDIT_BOUNDS = {
 def presence(rounds: Rounds) -> dict[str, int]:
     """Returns the values of the edits in `PRESENCE`."""
     return {
-        "hasTotal": int(rounds.has_total),
         "hasTimeout": int(rounds.has_timeout),
         "hasQuorum": int(rounds.has_quorum),
     }

@@ -89,7 +89,6 @@ class RoundSettings:
         self.quorum = max(int(self._value("quorum")), self.least_quorum)
         self.has_quorum = bool(self._value("hasQuorum"))
         self.total = int(self._value("total"))
-        self.has_total = bool(self._value("hasTotal"))
         self.active_deadline = self._value("activeDeadlineSeconds")
         self.suspended = bool(self._value("suspend"))
         self._updates = int(self._value("updates"))

@@ -72,7 +72,8 @@ class AnswerHandler:
         examined = received.examined[place]
         if place in trained.failed:
             reason = self._why_declined(silo, TRAINING, trained.failed[place])
-            return self._feed(ev.Declined(silo, *attempt, evaluation=False, reason=reason))
+            cut_short = trained.failed[place].cut_short
+            return self._feed(ev.Declined(silo, *attempt, evaluation=False, reason=reason, cut_short=cut_short))
         self._network.sent += 1
         scalars = trained.scalars[place]
         fault = (self._needs_scalars and self._server.missing_scalar(scalars)) or examined.fault

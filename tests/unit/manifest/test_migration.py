@@ -130,15 +130,15 @@ def test_the_hub_tells_a_running_server_when_a_field_is_no_longer_set() -> None:
     world.change(rounds={"total": 3})
     world.settle()
     assert world.instructions is not None
-    assert world.instructions.timeouts.items() >= {"hasTotal": 1, "hasTimeout": 0, "timeoutSeconds": 600}.items()
+    assert world.instructions.timeouts.items() >= {"hasTimeout": 0, "timeoutSeconds": 600}.items()
     assert "timeoutSeconds" not in json.loads(world.one("ConfigMap")["data"]["job.json"])["spec"]["rounds"]
 
 
 def test_an_edit_sets_and_unsets_a_field_also_across_a_restart() -> None:
     resolved, saved = resolve(job(rounds={"total": 3})), SavedState()
-    assert RoundSettings(resolved, saved).edit(ev.SettingsEdited({"hasTimeout": 1, "hasTotal": 0}))
+    assert RoundSettings(resolved, saved).edit(ev.SettingsEdited({"hasTimeout": 1}))
     restarted = RoundSettings(resolved, SavedState.from_json(saved.to_json()))
-    assert (restarted.has_timeout, restarted.has_total) == (True, False)
+    assert restarted.has_timeout
 
 
 def test_a_manifest_cannot_ask_for_earlier_defaults() -> None:

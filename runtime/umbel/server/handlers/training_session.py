@@ -262,4 +262,6 @@ class TrainingSession(MemberSession):
             reason = FAILED_AFTER_LOOP
         if decline.late_report and decline.reason == pb.DECLINE_DONE and not evaluation:
             reason = LATE_REPORT
-        self._driver.feed(ev.Declined(self._silo, decline.round, decline.attempt, evaluation, reason))
+        self._driver.feed(
+            ev.Declined(self._silo, decline.round, decline.attempt, evaluation, reason, decline.cut_short)
+        )

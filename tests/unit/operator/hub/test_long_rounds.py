@@ -57,7 +57,6 @@ def test_new_timeouts_reach_the_server_and_change_neither_its_pod_nor_a_client(p
         "evaluationTimeoutSeconds": HOUR,
         "hasQuorum": 0,
         "hasTimeout": 1,
-        "hasTotal": 1,
     }
     assert world.instructions.timeouts == expected
     assert config_map(world)["rounds"].items() >= EDITED.items()
