@@ -14,7 +14,7 @@ from umbel.common.contracts import kept_files
 KEEP = """
 import os, shutil, sys
 from pathlib import Path
-from umbel.client.storage import saved_files
+from umbel.client.environment import saved_files
 
 state, parent, ballast = Path(sys.argv[1]), Path(sys.argv[2]), int(sys.argv[3])
 (state / "ballast").write_bytes(bytes(ballast << 20))

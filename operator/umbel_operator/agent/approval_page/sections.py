@@ -288,7 +288,7 @@ def _kept(job: JobAtSilo) -> Iterator[Statement]:
     until = "until removed by the silo's administrator" if job.site.retain_state else "until the hub deletes the job"
     state = f"The client's state, which can hold the final model and values computed from the data, stays {until}."
     yield Statement("In this silo", f"{state} The audit record, and a ledger of spent privacy, are kept permanently.")
-    if job.request.keep_files:
+    if job.request.keep_files or ScriptCommand.of(job.request.client):
         yield Statement(
             "Saved files",
             "The files that the code saves are kept in this silo as long as that state. They can describe "

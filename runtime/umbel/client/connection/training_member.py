@@ -13,13 +13,13 @@ from umbel.client.connection.member import Member, NotApproved, RefusedError, Ti
 from umbel.client.connection.pause_timer import PauseTimer
 from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.eligibility.rest import Rest
+from umbel.client.environment import saved_files
 from umbel.client.privacy.protection import Protection
 from umbel.client.protocol.current_link import Link
 from umbel.client.protocol.messages import PROTOCOL_VERSIONS, TRAINING_FEATURES, declare, layout, stored
 from umbel.client.reporting import own_metrics
 from umbel.client.reporting.first_task import FirstTask
 from umbel.client.reporting.progress import RoundProgress
-from umbel.client.storage import saved_files
 from umbel.client.storage.data_history import DataHistory
 from umbel.client.storage.model_record import store_record
 from umbel.client.work.task_runner import TaskRunner
