@@ -553,7 +553,7 @@ def _round(job: FederatedJob, answer: Mapping[str, Any], before: Mapping[str, An
     return _with_progress({"number": number, "attempt": attempt}, total)
 
 
-def _with_progress(rounds: Object, total: int | None) -> Object:
+def _with_progress(rounds: Object, total: int | None) -> dict[str, Any]:
     if total is None:
         return {**rounds, "progress": str(rounds["number"])}
     return {**rounds, "total": total, "progress": f"{rounds['number']}/{total}"}
