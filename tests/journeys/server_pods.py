@@ -18,6 +18,7 @@ from pathlib import Path
 from umbel_cluster.api import Api
 from umbel_cluster.tools import ClusterError
 
+from umbel.common.contracts import exit_codes
 from umbel_operator import volume_reader
 from umbel_operator.conditions import timestamp
 
@@ -25,6 +26,7 @@ from .place import CODE
 from .table import Object
 
 DEFAULT = "/api/v1/namespaces/default"
+BACK_OFF_SECONDS = 10
 EVERY_ADDRESS = re.compile(r"0\.0\.0\.0|\[::\]")
 
 
@@ -40,6 +42,7 @@ class ServerPod:
         self.admin_address = self._get(f"services/{self.job}-admin")["spec"]["clusterIP"]
         self._address = self._get(f"services/{self.job}-server")["spec"]["clusterIP"]
         self.restarts = 0
+        self._restart_at: float | None = None
         self._start({})
 
     def _get(self, path: str) -> Object:
@@ -75,9 +78,19 @@ class ServerPod:
         self._report({"running": {"startedAt": timestamp(time.time())}}, last_state)
 
     def restart_if_ended(self) -> None:
-        if self.process.poll() is not None:
-            self.restarts += 1
-            self._start({"terminated": {"exitCode": self.process.returncode, "finishedAt": timestamp(time.time())}})
+        if self.process.poll() is None:
+            return
+        end = {"exitCode": self.process.returncode, "finishedAt": timestamp(time.time())}
+        if self.process.returncode == exit_codes.MISCONFIGURED:  # a restart would end alike, so a kubelet backs off
+            end["message"] = (self._folder / f"{self.job}.log").read_text()[-2048:]
+            if self._restart_at is None:
+                self._restart_at = time.monotonic() + BACK_OFF_SECONDS
+                self._report({"terminated": end}, {})
+            if time.monotonic() < self._restart_at:
+                return
+        self._restart_at = None
+        self.restarts += 1
+        self._start({"terminated": end})
 
     def _report(self, state: Object, last_state: Object) -> None:
         container = {"name": "server", "image": "none", "imageID": "", "ready": True, "restartCount": self.restarts}

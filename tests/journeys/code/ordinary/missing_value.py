@@ -1,0 +1,13 @@
+"""Does not expect a NaN in its data."""
+
+import numpy as np
+import ward
+
+from umbel import script
+
+x, y, x_test, y_test = ward.load()
+model = {"w": np.zeros(2)}
+for _ in script.rounds(range(3), model, examples=len(y)):
+    model["w"] -= ward.gradient(model["w"], x, y)
+    script.exchange()
+    script.report(len(y_test), loss=ward.loss(model["w"], x_test, y_test))
