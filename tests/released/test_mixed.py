@@ -3,10 +3,12 @@ and what they tell and leave behind has the names that it had."""
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 import numpy as np
 import pytest
+import yaml
 from process import harness
 
 from .mixed import Federation, Result
@@ -17,6 +19,16 @@ pytestmark = pytest.mark.process
 SILOS = ("silo-1", "silo-2", "silo-3")
 
 
+def with_declared_means(clients: Path, copy: Path) -> Path:
+    """Returns a copy of the job after the upgrade step of 0.11.0 for plain metrics."""
+    shutil.copytree(clients, copy)
+    job = yaml.safe_load((copy / "job.yaml").read_text())
+    for metric in job["spec"]["metrics"]:
+        metric["mean"] = True
+    (copy / "job.yaml").write_text(yaml.safe_dump(job))
+    return copy
+
+
 def play(release: Path, folder: Path) -> tuple[Result, Result]:
     """One job, played by a server of the release and by today's, each with silos of both."""
     old = taken_from(release, "runtime", folder)
@@ -24,8 +36,9 @@ def play(release: Path, folder: Path) -> tuple[Result, Result]:
         {"server": old, "silo-1": None, "silo-2": old, "silo-3": None},
         {"server": None, "silo-1": old, "silo-2": None, "silo-3": old},
     )
+    clients = (clients_of(release), with_declared_means(clients_of(release), folder / "upgraded"))
     with harness.processes() as processes:
-        both = [Federation(processes, folder / str(n), clients_of(release), r) for n, r in enumerate(runtimes)]
+        both = [Federation(processes, folder / str(n), clients[n], r) for n, r in enumerate(runtimes)]
         for federation in both:
             federation.start()
         for federation in both:

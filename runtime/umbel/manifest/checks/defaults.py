@@ -41,7 +41,7 @@ def describe_changed_defaults(job: FederatedJob) -> Iterator[str]:
         return
     if spec.app.script and not spec.rounds.has_total:
         yield "spec.rounds.total: the script is no longer ended after 50 rounds; set it if its loop has no length"
-    if not spec.rounds.has_timeout and not spec.pool and not spec.app.program:
+    if not spec.rounds.has_timeout and not spec.pool:
         yield "spec.rounds.timeoutSeconds: after 600 s, a round is now extended for a silo that is still working"
     if not spec.is_set("preflight") and not (spec.pool or spec.app.program or spec.continue_from):
         yield "spec.preflight: each silo now tries the job before round 1"
