@@ -83,7 +83,7 @@ def test_a_restarted_script_still_names_the_round(tmp_path: Path) -> None:
     ("chosen", "spec"),
     [
         ("(seen[0] + seen[1]) / 2", {}),
-        ("seen[1]", {"compression": {"updates": "BFloat16"}}),
+        ("seen[0]", {"compression": {"updates": "BFloat16"}}),
         ("seen[int(sys.argv[1])]", {"args": ["{best}"], "config": {"best": 1}, "silos": DISAGREEING}),
     ],
     ids=["average", "rounded", "silos disagree"],

@@ -138,7 +138,9 @@ def test_a_strategy_without_a_closing_round_needs_the_server_to_keep_the_best_mo
 
 
 def test_scripts_that_choose_different_epochs_fail_the_job(tmp_path: Path) -> None:
-    study = make_study(tmp_path, "model['w'][:] = n")
+    study = make_study(tmp_path, RESTORE)
+    file = study.folder / "train.py"
+    file.write_text(file.read_text().replace('loss < best["loss"]', "epoch + 1 == n"))
     run = study.simulate("train.py", "{data}", rounds={"quorum": 2})
     assert (run.outcome, run.model["w"].item()) == ("Failed", pytest.approx(4))
 
