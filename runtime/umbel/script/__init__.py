@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from umbel.script.epoch_batches import EpochBatches
 
 if TYPE_CHECKING:
-    from umbel.script.run import ScriptRun
+    from umbel.script.ending import EndingRun
     from umbel.sdk.data_names import DataNames
 
 __all__ = ["attach", "data", "exchange", "report", "role", "rounds", "steps"]
@@ -24,7 +24,7 @@ __all__ = ["attach", "data", "exchange", "report", "role", "rounds", "steps"]
 _Item = TypeVar("_Item")
 
 # The process that a silo starts for the script sets these; see `umbel.client.scripts`. Outside a job, there is no run.
-_run: ScriptRun | None = None
+_run: EndingRun | None = None
 _declared: DataNames | None = None  # from spec.data and spec.prepare
 _role = "Train"
 

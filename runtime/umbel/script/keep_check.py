@@ -81,7 +81,7 @@ class KeepCheck:
         """Returns a name that the object and its wrappers also have in a later process."""
         own = getattr(own, "scheduler", own)  # as in accelerate's wrapper
         kind = "optimizer" if hasattr(own, "param_groups") else type(own).__name__
-        groups = getattr(own, "param_groups", None) or getattr(getattr(own, "optimizer", None), "param_groups", ())
+        groups = getattr(own if kind == "optimizer" else getattr(own, "optimizer", None), "param_groups", ())
         trained = {id(tensor) for group in groups for tensor in group["params"]}
         parameters = self._model.parameters() if self._model is not None else ()
         return f"{kind} {[index for index, tensor in enumerate(parameters) if id(tensor) in trained]}"

@@ -74,7 +74,8 @@ class ScriptModel:
 def _are_close(own: Any, received: Any) -> bool:
     if not is_float(own.dtype):
         return bool(np.array_equal(own, received))
-    tolerance = max(ROUNDING, *(float(ml_dtypes.finfo(array.dtype).eps) for array in (own, received)))
+    steps = [ml_dtypes.finfo(array.dtype).eps for array in (own, received)]  # type: ignore[no-untyped-call]
+    tolerance = max(ROUNDING, *map(float, steps))
     largest, distance = 1.0, 0.0
     for start in range(0, own.size, BLOCK):
         first, second = (array.flat[start : start + BLOCK].astype(np.float64) for array in (own, received))
