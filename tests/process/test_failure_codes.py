@@ -119,6 +119,26 @@ def test_a_job_that_another_rank_has_failed_resumes_after_the_fix(tmp_path: Path
 
 
 @pytest.mark.parametrize(
+    ("statement", "code", "rounds"),
+    [
+        ('parameters["w"][0] = np.nan', "UpdateNotFinite", 0),
+        ('parameters["w"][0] = 1e9', "UpdateOutOfRange", 0),
+        ("1 / 0", "CodeKeepsFailing", 1),
+    ],
+)
+def test_a_simulation_without_a_quorum_leaves_out_no_silo(
+    statement: str, code: str, rounds: int, tmp_path: Path
+) -> None:
+    manifest = write_job(tmp_path, "", rounds={"total": 5})
+    returns = "        return umbel.Update("
+    source = CLIENT.replace(returns, f'        if ctx.silo == "c": {statement}\n{returns}')
+    manifest.with_name("train.py").write_text(HEAD + source)
+    run = umbel.simulate(manifest, out=tmp_path / "run", quiet=True)
+    assert (run.outcome, run.code, sum(row["committed"] for row in run.history)) == ("Failed", code, rounds)
+    assert [text for text in run.warnings if " in c" in text]
+
+
+@pytest.mark.parametrize(
     ("fault", "workers"), [("initial", 1), ("count c", 1), ("fit c 2 rank 0", 2), ("evaluate c 1", 1), ("after c", 1)]
 )
 def test_a_simulation_fails_in_the_same_way(

@@ -10,7 +10,6 @@ in a row, or its only round, is committed without a silo whose code has failed. 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable
 
 from umbel.common.contracts import failure_codes, job_states
 from umbel.common.contracts.failure_codes import FailureCode
@@ -63,13 +62,18 @@ class FailingCode:
         devices.add(event.silo)
         return _fail(code) if len(devices) >= max(self._settings.quorum, LEAST_DEVICES) else None
 
-    def check_commit(self, is_member: Callable[[str], bool]) -> do.Finish | None:
+    def check_commit(self) -> do.Finish | None:
         """Returns the job's end if the open round, which has its quorum, must not be committed."""
         if not (self._failed or self._gave_up) or not self._needs_every_silo:
             return None
         failing = self._failed | self._gave_up
         lost = failing if self._settings.total == 1 else failing & self._left_out
-        return _fail(failure_codes.CODE_KEEPS_FAILING) if any(map(is_member, lost)) else None
+        return _fail(failure_codes.CODE_KEEPS_FAILING) if lost else None
+
+    def note_members(self, silos: frozenset[str]) -> None:
+        self._failed &= silos
+        self._gave_up &= silos
+        self._left_out &= silos
 
     def note_join(self, silo: str) -> None:
         self._gave_up.discard(silo)

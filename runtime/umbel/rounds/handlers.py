@@ -160,15 +160,14 @@ def _send_open_task(state: State, event: ev.Joined, *, was_expected: bool) -> No
 
 
 def _on_code_failed(state: State, event: ev.CodeFailed) -> None:
-    if state.membership.is_member(event.silo):
-        state.end = state.end or state.failing_code.note_failure(event)
-        _refuse_commit_without_failing_silos(state)
+    state.end = state.end or state.failing_code.note_failure(event)
+    _refuse_commit_without_failing_silos(state)
 
 
 def _refuse_commit_without_failing_silos(state: State) -> None:
     attempt = state.attempt_in_training()
     if state.end is None and attempt is not None and attempt.accepted >= attempt.quorum:
-        state.end = state.failing_code.check_commit(state.membership.is_member)
+        state.end = state.failing_code.check_commit()
 
 
 def _on_pause_asked(state: State, event: ev.PauseAsked) -> None:
@@ -193,6 +192,7 @@ def _on_members_changed(state: State, silos: frozenset[str]) -> None:
     if state.membership.members is None:
         state.gathering_since = state.now
         state.starting_until = state.now + STARTING_SECONDS
+    state.failing_code.note_members(silos)
     for silo, session in state.membership.replace_members(silos, state.now):
         state.actions.append(do.EndSession(silo, session, "NOT_A_MEMBER"))
     state.apply_timeouts()

@@ -27,8 +27,8 @@ from umbel.sdk.data_names import file_metadata
 from umbel.server.programs.preparation import kept_result
 from umbel.server.storage.checkpoint_store import CheckpointError, CheckpointStore
 from umbel.server.storage.compatibility import check_compatible
+from umbel.server.storage.earlier_job import forget_failures
 from umbel.server.storage.state_lock import StateLock, StateLocked
-from umbel.server.telemetry.silo_table import forget_failures
 
 REMEDIABLE = (TOO_MANY_ABANDONED, PREFLIGHT_FAILED, NOTHING_EVALUATED, *failure_codes.CODES)
 LONGER = "--rounds cannot extend a script's loop, so start a new run, with this run's model as spec.model.initial"

@@ -115,6 +115,15 @@ def test_no_second_round_in_a_row_is_committed_without_a_failing_silo() -> None:
     assert ending(play) == (CODE.name, 1)
 
 
+def test_a_failing_silo_that_is_removed_from_the_job_no_longer_counts() -> None:
+    play = started()
+    play.tell(ev.CodeFailed("s3", "", "start"))
+    commit_without_s3(play)
+    play.tell(ev.MembersChanged(frozenset(OTHERS)))
+    play.updates(*OTHERS)
+    assert ending(play) == ("", 2)
+
+
 def test_failures_in_single_rounds_are_tolerated() -> None:
     play = started()
     for _ in range(3):

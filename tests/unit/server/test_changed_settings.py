@@ -10,6 +10,7 @@ import pytest
 
 import umbel
 from umbel.common.contracts.continued_job import JOB_VARIABLE, STATE_VARIABLE
+from umbel.common.contracts.failure_codes import UPDATE_NOT_FINITE
 from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import GlobalModel
 from umbel.errors import CliError
@@ -18,6 +19,8 @@ from umbel.runner.directory import RunDirectory
 from umbel.runner.extending import extend
 from umbel.server.starting_state import starting_state
 from umbel.server.storage.checkpoint_store import CheckpointError, CheckpointStore
+from umbel.server.storage.earlier_job import last_checkpoint, take_over
+from umbel.server.telemetry.silo_table import SiloTable
 from umbel.tensors.layout import Layout
 
 from .stopped_clock import StoppedClock, job
@@ -99,6 +102,28 @@ async def test_an_unusable_earlier_volume_is_refused_and_not_modified(
         await starting_state(later, own, [])
     assert own.load() is None
     assert content() == before
+
+
+async def test_a_job_continues_a_failed_one_without_its_failure(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first = job()
+    model = GlobalModel(first, LAYOUT, LAYOUT.empty())
+    state = Coordinator(first, model, None, StoppedClock(), epoch=1, members=None).state()
+    state["engine"] |= {"outcome": "Failed", "reason": UPDATE_NOT_FINITE.name, "message": UPDATE_NOT_FINITE.message}
+    silos = SiloTable(first, {})
+    silos.rejected(first.spec.silos[0].name, "NOT_FINITE")
+    state["silos"] = silos.state()
+    assert UPDATE_NOT_FINITE.name in str(state["silos"])
+    CheckpointStore(tmp_path / "earlier/checkpoints", "earlier").save(0, model.model, LAYOUT, {}, state)
+    monkeypatch.setenv(STATE_VARIABLE, str(tmp_path / "earlier"))
+    monkeypatch.setenv(JOB_VARIABLE, "earlier")
+    later = first.model_copy(update={"spec": first.spec.model_copy(update={"continue_from": "earlier"})})
+    store = CheckpointStore(tmp_path / "own/checkpoints", "own")
+    take_over(later, LAYOUT, *last_checkpoint(later), store)
+    continued = (await starting_state(later, store, [])).state
+    assert not continued["engine"]["outcome"]
+    assert UPDATE_NOT_FINITE.name not in str(continued)
 
 
 def test_more_rounds_leave_a_refused_run_as_it_was(tmp_path: Path) -> None:

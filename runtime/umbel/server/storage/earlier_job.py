@@ -25,7 +25,6 @@ from umbel.sdk.data_names import listed
 from umbel.server.storage import tensors
 from umbel.server.storage.checkpoint_store import CheckpointError, CheckpointStore, LoadedCheckpoint
 from umbel.server.storage.compatibility import check_compatible
-from umbel.server.telemetry.silo_table import forget_failures
 from umbel.tensors.layout import Layout
 
 
@@ -144,6 +143,11 @@ def _is_closing_after(line: bytes, last_round: int) -> bool:
     except ValueError:  # a full disk has cut it off, which `History` repairs
         return False
     return "closing" in record and bool(record["round"] > last_round)
+
+
+def forget_failures(state: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns a checkpoint's state for a job that goes on after its end. The code may have been corrected since."""
+    return {**state, "silos": {**state["silos"], "failed": {}}} if "silos" in state else dict(state)
 
 
 def _is_intact(folder: Path, best: Mapping[str, Any]) -> bool:

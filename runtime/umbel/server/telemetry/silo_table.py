@@ -297,8 +297,3 @@ def _row(silo: str, state: str, failure: Failure | None) -> SiloRow:
     if failure is None:
         return SiloRow(silo, state)
     return SiloRow(silo, state, failure.reason, failure.exception, code=failure.code)
-
-
-def forget_failures(state: Mapping[str, Any]) -> dict[str, Any]:
-    """Returns a checkpoint's state for a job that goes on after its end. The code may have been corrected since."""
-    return {**state, "silos": {**state["silos"], "failed": {}}} if "silos" in state else dict(state)
