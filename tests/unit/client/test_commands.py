@@ -38,7 +38,7 @@ def test_new_refuses_an_invalid_name_of_a_job(tmp_path, capsys, name):
     assert not (tmp_path / name).exists()
 
 
-ANY = {"server": "grpcs://localhost:1"}  # it is not dialled: the client's code comes first
+ANY = {"server": "grpcs://localhost:1"}  # it is not dialled without --tls, and a fault of the code comes first
 
 
 def client(tmp_path: Path, **changed: str) -> list[str]:

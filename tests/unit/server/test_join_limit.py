@@ -66,7 +66,7 @@ async def test_a_device_above_the_limit_has_to_come_back_unless_its_update_is_aw
         driver=Mock(
             engine=engine,
             preflights=Mock(due=lambda: False),
-            strategy=SimpleNamespace(scalars=()),
+            strategy=SimpleNamespace(scalars=frozenset()),
             coordinator=Mock(weights_feature=None),
         ),
         sessions=Sessions(),

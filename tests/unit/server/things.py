@@ -111,6 +111,7 @@ class AcceptingDriver:
         self.coordinator = SimpleNamespace(
             model=GlobalModel(job(), layout, layout.empty()), weights_feature=None, columns=Columns(job(), {})
         )
+        self.strategy = self.coordinator.model.strategy
         self.exchange = PlainRounds(self.coordinator.model)
         self.updates: list[bytes] = []
 

@@ -104,9 +104,12 @@ class TrainingMember(Member):
         if not self._may_run_trial():
             await self._import_code()
 
-    async def _until_ready(self) -> None:
-        if self._failed_sessions:  # the server is not there yet, and a faulty import need not wait for it
+    async def _connect_and_talk(self) -> str | None:
+        try:
+            return await super()._connect_and_talk()
+        except TransportError:  # the server is not there yet, and a faulty import need not wait for it
             await self._import_code()
+            raise
 
     async def _import_code(self) -> None:
         with self._first_task.preparing():
