@@ -57,6 +57,14 @@ def test_an_earlier_job_gets_the_values_of_0_10(release: str) -> None:
     assert analysis["steps"][0]["glm"]["robust"] is False
 
 
+@pytest.mark.parametrize(("weights", "robust"), [(None, False), ("w", True)])
+def test_the_silos_of_a_new_analysis_are_told_whether_its_errors_are_robust(weights: str | None, robust: bool) -> None:
+    steps = [{"glm": {"formula": "z ~ x", "weights": weights}}]
+    analysis = job(app={}, analysis=WEIGHTED | {"steps": steps}).spec.analysis_json()
+    assert analysis is not None
+    assert analysis["steps"][0]["glm"]["robust"] is robust
+
+
 def test_it_keeps_what_it_has_set() -> None:
     spec = job("0.5", rounds={"total": 0, "timeoutSeconds": 9}, preflight=True).spec
     assert (spec.rounds.total, spec.rounds.timeout_seconds, spec.preflight) == (0, 9, True)

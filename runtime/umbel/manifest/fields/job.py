@@ -213,8 +213,17 @@ class Spec(PartWithUnset):
         return {**data, "app": stock | given}
 
     def analysis_json(self) -> dict[str, Any] | None:
-        """Returns the analysis as programs and questions get it."""
-        return self.analysis.model_dump(mode="json", by_alias=True, exclude_none=True) if self.analysis else None
+        """Returns the analysis as programs and questions get it, and as silos approve it.
+
+        A regression always names `robust`, so that all parties agree on it, whatever their own default is.
+        """
+        if self.analysis is None:
+            return None
+        written = self.analysis.model_dump(mode="json", by_alias=True, exclude_none=True)
+        for step, fields in zip(self.analysis.steps, written["steps"], strict=True):
+            if step.glm:
+                fields["glm"]["robust"] = step.glm.has_robust_errors
+        return written
 
     def settings(self) -> Settings:
         """Returns the settings for the user's code in each silo."""
