@@ -19,6 +19,7 @@ from umbel import script
 from umbel.script.errors import ScriptError
 from umbel.script.loop_run import LoopRun
 from umbel.script.messages import Validated
+from umbel.sdk.api import WrongResult
 
 from .played_silo import FRAMEWORKS, PlayedSilo, alone, assert_equal
 from .study import Study, outcomes, result
@@ -130,9 +131,6 @@ def test_fedprox_keeps_a_trainer_near_the_global_model(study: Study, framework: 
         ("transformers", "inner-validation", "eval_steps to a multiple of 3"),
         ("lightning", "uncounted", "held-out examples cannot be counted"),
         ("keras", "uncounted", "held-out examples cannot be counted"),
-        ("lightning", "swa", "StochasticWeightAveraging needs a plain mean"),
-        ("transformers", "stopping", "load_best_model_at_end needs a plain mean"),
-        ("keras", "stopping", "restore_best_weights needs a plain mean"),
         ("keras", "adapted", "'scale' is adapted to each silo's own data"),
     ],
 )
@@ -140,6 +138,22 @@ def test_a_mistake_is_refused_before_any_training(study: Study, framework: str, 
     with pytest.raises(ScriptError, match=said):
         (silo := PlayedSilo(plain_mean=False)).play(study, framework, features)
     assert not silo.steps
+
+
+@pytest.mark.parametrize(
+    ("framework", "features", "setting"),
+    [
+        ("lightning", "swa", "StochasticWeightAveraging"),
+        ("transformers", "stopping", "load_best_model_at_end"),
+        ("keras", "stopping", "restore_best_weights"),
+    ],
+)
+def test_a_setting_that_needs_a_closing_round_is_refused_before_any_training(
+    study: Study, framework: str, features: str, setting: str
+) -> None:
+    with pytest.raises(WrongResult, match=setting) as raised:
+        (silo := PlayedSilo(plain_mean=False)).play(study, framework, features)
+    assert (raised.value.code.name, silo.steps) == ("ClosingRoundUnsupported", [])
 
 
 @pytest.mark.parametrize("features", ["long-interval", "steps-over-epochs"])
