@@ -45,6 +45,7 @@ def test_a_simulated_script(tmp_path: Path) -> None:
 @pytest.mark.frameworks
 def test_trainers_with_the_same_rows_gain_nothing_over_training_alone(tmp_path: Path) -> None:
     manifest = Journey("trainer", "simulate", "plain", "none").uninterrupted(SILOS[:2])
+    manifest["spec"]["rounds"]["total"] = 3  # the epochs of the journeys' scripts
     manifest["spec"]["results"] = BOTH["results"] | {"bySilo": True}
     manifest["spec"]["privacy"] = {"minCohort": 2, "allowSmallCohort": True}
     job = shutil.copytree(CODE, tmp_path / "job") / "job.yaml"
