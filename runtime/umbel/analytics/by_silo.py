@@ -17,10 +17,10 @@ from scipy.special import chdtrc
 
 from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.models.student import FREEDOM, SIGNIFICANT, residual_freedom
-from umbel.analytics.report.digits import error_slack
 from umbel.analytics.report.model_terms import ModelTerms
 from umbel.analytics.rounded import describe, models
 from umbel.analytics.rounded.numbers import rounding_variance, wald
+from umbel.analytics.rounding_bounds import error_slack
 from umbel.analytics.rows import Floats, analysis_of, step_of
 from umbel.core.questions.in_process import run_in_process
 from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival

@@ -34,15 +34,6 @@ def trim_zeros(text: str) -> str:
     return text.rstrip("0").rstrip(".") if "." in text and "e" not in text else text
 
 
-def error_slack(error: float, step: float) -> float:
-    """Returns how far a standard error can have been rounded, if its estimate has this step.
-
-    With n persons the step is at least 3 / √n errors, and the error moves by at most 1.5% or 1.9 / n of itself.
-    """
-    # Those are bounds on half of `rounded.numbers.error_step`. The result lacks n, but (step / error)² / 4 ≥ 2.25 / n.
-    return error * min(0.5, max(0.016, (step / error) ** 2 / 4))
-
-
 def lower_bound(value: float, place: int) -> str:
     return write_number(math.floor(value / 10.0**place + 1e-6) * 10.0**place, place)
 

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import math
 
-from umbel.analytics.report.digits import error_slack, last_place, max_distance, place_of, write_number
+from umbel.analytics.report.digits import last_place, max_distance, place_of, write_number
 from umbel.analytics.report.rounded_cells import Cell, RoundedCell
 from umbel.analytics.report.wording import ABSENT, HIDDEN, Json, number
+from umbel.analytics.rounding_bounds import bound_exact_statistic, error_slack, is_rounded
 
 MAX_LOGARITHM = 700  # beyond it, a ratio is no float
 PLAIN_RATIOS = (1e-4, 1e6)  # beyond these, ratios get an exponent
@@ -48,26 +49,12 @@ def write_coefficient_and_error(row: Json, ratio: str | None) -> list[Cell]:
     ]
 
 
-def is_rounded(row: Json) -> bool:
-    return bool(row.get("step") and row["low"] < row["high"])
-
-
 def bound_exact_p(row: Json) -> tuple[float, float]:
     """Returns the least and the largest p that the Wald test can have given before rounding."""
     if "pAtLeast" in row:
         return row["pAtLeast"], row["pAtMost"]
     smallest, largest = bound_exact_statistic(row)
     return math.erfc(largest / math.sqrt(2)), math.erfc(smallest / math.sqrt(2))
-
-
-def bound_exact_statistic(row: Json) -> tuple[float, float]:
-    """Returns the least and the largest size of the estimate before rounding, in standard errors."""
-    size = abs(row["estimate"])
-    error = row["standardError"]
-    slack = error_slack(error, row["step"])
-    largest_z = (size + row["step"] / 2) / (error - slack)
-    smallest_z = max(0, size - row["step"] / 2) / (error + slack)
-    return smallest_z, largest_z
 
 
 def _interval(row: Json, ratio: str | None) -> list[float]:

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from umbel.analytics.report.digits import lower_bound, max_distance, place_of, trim_zeros, upper_bound, write_number
-from umbel.analytics.report.effects import bound_exact_p, is_rounded, write_coefficient_and_error, write_effect
+from umbel.analytics.report.effects import bound_exact_p, write_coefficient_and_error, write_effect
 from umbel.analytics.report.model_terms import ModelTerms
 from umbel.analytics.report.rounded_cells import Cell, RoundedCell
 from umbel.analytics.report.wording import ABSENT, HIDDEN, Json, ReportTable, Wording, count, number
+from umbel.analytics.rounding_bounds import is_rounded
 
 MODELS = {"Gaussian": "Linear regression", "Binomial": "Logistic regression", "Poisson": "Poisson regression"}
 RATIOS = {"Binomial": "odds ratio", "Poisson": "rate ratio"}

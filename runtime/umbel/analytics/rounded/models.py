@@ -21,7 +21,6 @@ from umbel.analytics.models.survey import choose_parameters, rows_needed
 from umbel.analytics.models.survival import check_events, fit_cox
 from umbel.analytics.models.survival_questions import design_of
 from umbel.analytics.models.variation import check_variation
-from umbel.analytics.report.effects import bound_exact_statistic, is_rounded
 from umbel.analytics.rounded.basis import has_repeats, rounded_basis
 from umbel.analytics.rounded.numbers import (
     COUNT_STEP,
@@ -33,6 +32,7 @@ from umbel.analytics.rounded.numbers import (
     step_above,
 )
 from umbel.analytics.rounded.questions import ANY, NOT_ONE, NOT_ZERO
+from umbel.analytics.rounding_bounds import bound_exact_statistic, is_rounded
 from umbel.analytics.suppression import Counts
 from umbel.manifest.fields.analysis import Analysis, Glm, Survival
 from umbel.sdk.questions import ProgramContext, Silos, SilosRefused, is_new_job
