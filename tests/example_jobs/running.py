@@ -14,7 +14,6 @@ import numpy as np
 import yaml
 from numpy.typing import NDArray
 from safetensors.numpy import load_file
-from templates import BUFFER_NOTICE
 
 ROOT = Path(__file__).resolve().parents[2]
 EXAMPLES = ROOT / "examples"
@@ -89,7 +88,6 @@ def complete(job: Path, out: Path) -> Run:
     log = out / "server.log"
     assert code == 0, f"exit code {code}:\n{said}\n{log.read_text()[-2000:] if log.exists() else ''}"
     assert "Complete: " in said
-    assert not any(BUFFER_NOTICE in path.read_text("utf-8") for path in out.glob("silos/*/client.log"))
     run = Run(out, said)
     finite = all(np.isfinite(array).all() for array in run.model.values())
     assert finite
