@@ -40,7 +40,7 @@ static bool read_options(int count, char **words, struct options *options) {
 }
 
 /* Returns NULL, or what is wrong with --jobs. */
-static const char *read_job_limit(const struct options *options, bool in_pool, size_t *limit) {
+static const char *read_job_limit(const struct options *options, bool in_pool, struct member *member) {
     char *rest = NULL;
     const long number = strtol(options->jobs, &rest, 10);
     const bool all = strcmp(options->jobs, "all") == 0;
@@ -50,7 +50,8 @@ static const char *read_job_limit(const struct options *options, bool in_pool, s
     if (!in_pool) {
         return "is only for a device of a pool; set --tls to the folder with a pool's key";
     }
-    *limit = all ? MOST_JOBS : (size_t)number;
+    member->job_limit = all ? MOST_JOBS : (size_t)number;
+    member->all_jobs = all;
     return options->state == NULL ? "needs --state, where the device counts its jobs" : NULL;
 }
 
@@ -78,7 +79,7 @@ int main(int count, char **words) {
     /* A pool's device waits for its data, and reloads it for each session. A pipe can be read only once. */
     struct stat data;
     const bool reloads = in_pool && (stat(options.data, &data) != 0 || S_ISREG(data.st_mode));
-    if ((options.jobs != NULL && !is_right("--jobs", read_job_limit(&options, in_pool, &member.job_limit))) ||
+    if ((options.jobs != NULL && !is_right("--jobs", read_job_limit(&options, in_pool, &member))) ||
         (!reloads && !is_right(options.data, read_data(options.data, &member.data))) ||
         (options.state != NULL && !is_right(options.state, state_open(&member.state, options.state)))) {
         return MISCONFIGURED;

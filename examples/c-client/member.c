@@ -73,6 +73,7 @@ static const char *note_answer(struct member *member, const char *answer) {
         return "not delivered";
     }
     member->answer_due = 0;
+    member->counted = false; /* a server that repeats the task now has lost its state, and makes a second sum */
     return answer;
 }
 
@@ -86,7 +87,7 @@ static void take_up(struct member *member, const struct task *task) {
     member->task = *task;
 }
 
-/* Counts the task on disk before any work, or declines it. A task that a new session repeats is counted only once. */
+/* Counts the task on disk before any work, or declines it. A task is not counted again while it is unanswered. */
 static bool count_task(struct member *member, const struct task *task) {
     const bool bounded = member->job.max_participations > 0;
     if (member->counted) {
@@ -146,8 +147,9 @@ static void work_on(struct member *member, const struct task *task) {
 
 /* Records the end of the job. Returns the exit status, or BACK_OFF to wait for the next job. */
 static int close_job(struct member *member, int status) {
-    /* A job that has given this device neither a task nor a model does not use up one of its jobs. */
-    const bool counts = status == COMPLETE || state_has_job(&member->state, member->job.uid);
+    /* A job that has given this device neither a task nor a model does not use up one of its jobs. Without
+       --jobs, a failed job stays open, since it may be resumed. */
+    const bool counts = status == COMPLETE || (member->job_limit > 0 && state_has_job(&member->state, member->job.uid));
     member->ended = true;
     member->answer_due = 0;
     if (counts && !state_finish(&member->state, member->job.uid)) {
@@ -193,6 +195,30 @@ static int skip_job(struct member *member, const char *why) {
     return BACK_OFF;
 }
 
+/* Under differential privacy, a pool's device without --jobs has one job. Returns GO_ON, or the exit status. */
+static int check_single_budget(const struct member *member) {
+    const struct state *state = &member->state;
+    if (!member->in_pool || !member->job.has_noise) {
+        return GO_ON;
+    }
+    if (state->folder == NULL) {
+        fputs("a job with differential privacy needs --state, where the device counts its jobs\n", stderr);
+        return MISCONFIGURED;
+    }
+    if (state_has_finished(state, member->job.uid)) {
+        fputs("this device has finished the server's job\n", stderr);
+        return COMPLETE;
+    }
+    if (state->jobs > 0 && !state_has_job(state, member->job.uid)) {
+        fprintf(stderr,
+                "the server's job would cost another privacy budget, and this device's job count is already %zu; to "
+                "approve that cost, set --jobs %zu\n",
+                state->jobs, state->jobs + 1);
+        return MISCONFIGURED;
+    }
+    return GO_ON;
+}
+
 static int join(struct member *member, struct slice welcome) {
     const char *const unsuitable = "its model is not softmax regression on 64 pixels, or its privacy terms are unknown";
     const struct state *state = &member->state;
@@ -215,12 +241,20 @@ static int join(struct member *member, struct slice welcome) {
         if (!suitable) {
             return skip_job(member, unsuitable);
         }
+        if (member->all_jobs && job->has_noise && !state_has_job(state, job->uid)) {
+            return skip_job(member, "it has differential privacy, so --jobs has to be a number of budgets, not all");
+        }
     } else if (!suitable) {
         fprintf(stderr, "%s: %s\n", job->name, unsuitable);
         return MISCONFIGURED;
     } else if (!same && member->joined[0] != 0 && state->folder != NULL) { /* a new job would be a new budget */
         fputs("another job runs at this address now; use --jobs to follow successive jobs\n", stderr);
         return MISCONFIGURED;
+    } else {
+        const int status = check_single_budget(member);
+        if (status != GO_ON) {
+            return status;
+        }
     }
     memcpy(member->joined, job->uid, TEXT);
     member->ended = false;

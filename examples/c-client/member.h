@@ -20,6 +20,7 @@ struct member {
     const char *certificate; /* the client's own, as a PEM file */
     const char *data_file;   /* a pool's device reads it before each session; NULL: the caller has filled `data` */
     size_t job_limit;        /* the number of successive jobs, which needs a state; 0: exit when the job has ended */
+    bool all_jobs;           /* --jobs all, which approves no privacy budget */
     bool in_pool;
     char joined[TEXT];       /* uid of the last job that this process has joined */
     bool ended;              /* that job has ended */

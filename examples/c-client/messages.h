@@ -20,6 +20,7 @@ struct job {
     struct places down, up;
     double epochs, batch, rate;
     uint32_t max_participations; /* 0: unlimited */
+    bool has_noise;              /* it has differential privacy */
     double rest_seconds;
 };
 

@@ -46,6 +46,7 @@ static void read_config(struct slice json, struct job *job) {
 static bool read_noise(struct slice json, struct job *job) {
     const char *const key = "\"max_participations\":";
     char noise[4096];
+    job->has_noise = json.length > 0;
     copy(json, noise, sizeof noise);
     const char *found = strstr(noise, key);
     if (found == NULL) {

@@ -12,16 +12,21 @@
 #include <unistd.h>
 
 static const char counts_file[] = "participations";
+static const char copy_file[] = "participations.copy";
 static const char marker_file[] = "initialized"; /* tells a lost file of counts from a first start */
 static const char rest_file[] = "rest";
+static const char unwritable[] = "cannot be written; --state has to be a writable folder on a disk with free space";
+
+#define KEEP_OUT "keep this device out of the pool, since starting over would reset its privacy budget"
 
 static bool save_counts(struct state *state) {
-    char path[LONGEST_PATH];
+    char path[LONGEST_PATH], copy[LONGEST_PATH];
     uint8_t *const bytes = (uint8_t *)state->records;
     const size_t length = state->jobs * sizeof(struct record);
+    const struct slice content = {bytes, length + DIGEST_BYTES};
     xxh3_128(bytes, length, bytes + length);
-    return join_path(path, state->folder, counts_file) &&
-           replace_file(path, (struct slice){bytes, length + DIGEST_BYTES});
+    return join_path(path, state->folder, counts_file) && join_path(copy, state->folder, copy_file) &&
+           replace_file(path, content) && replace_file(copy, content);
 }
 
 static bool load_counts(struct state *state, const char *path) {
@@ -42,13 +47,82 @@ static bool load_counts(struct state *state, const char *path) {
     return memcmp(checksum, bytes + length, DIGEST_BYTES) == 0;
 }
 
+static uint32_t count_of(const struct record *record) {
+    uint32_t count = 0;
+    for (size_t i = 0; i < 4; i++) {
+        count |= (uint32_t)record->participations[i] << (8 * i);
+    }
+    return count;
+}
+
+/* Returns the index of the job's record, or the number of jobs if there is none. */
+static size_t find_record(const struct state *state, const uint8_t digest[DIGEST_BYTES]) {
+    size_t index = 0;
+    while (index < state->jobs && memcmp(state->records[index].job, digest, DIGEST_BYTES) != 0) {
+        index++;
+    }
+    return index;
+}
+
+/* Adds the jobs of the copy, and takes its counts where they are higher. False: there are too many jobs. */
+static bool merge_counts(struct state *state, const struct state *copy) {
+    for (size_t i = 0; i < copy->jobs; i++) {
+        const struct record *const copied = &copy->records[i];
+        const size_t index = find_record(state, copied->job);
+        struct record *const record = &state->records[index];
+        if (index == MOST_JOBS) {
+            return false;
+        }
+        if (index == state->jobs) {
+            *record = *copied;
+            state->jobs++;
+        }
+        if (count_of(copied) > count_of(record)) {
+            memcpy(record->participations, copied->participations, sizeof record->participations);
+        }
+        record->finished |= copied->finished;
+    }
+    return true;
+}
+
+/* Reads both files, and rewrites them if they differ. Returns NULL, or what is wrong. */
+static const char *load_both(struct state *state, const char *counts, const char *copied) {
+    static struct state copy;
+    if (!load_counts(state, counts)) {
+        return "the file `participations` is missing or damaged; " KEEP_OUT;
+    }
+    const bool has_copy = access(copied, F_OK) == 0; /* an earlier release has made none */
+    if (has_copy && !load_counts(&copy, copied)) {
+        return "the file `participations.copy` is damaged; " KEEP_OUT;
+    }
+    const uint8_t *const bytes = (const uint8_t *)state->records, *const copied_bytes = (const uint8_t *)copy.records;
+    if (has_copy && copy.jobs == state->jobs && memcmp(bytes, copied_bytes, copy.jobs * sizeof(struct record)) == 0) {
+        return NULL;
+    }
+    if (has_copy && !merge_counts(state, &copy)) {
+        return "its files count more than 4096 jobs; " KEEP_OUT;
+    }
+    return save_counts(state) ? NULL : unwritable;
+}
+
+/* Whether `umbel client` has used the folder. This client cannot read those counts. */
+static bool has_python_counts(const char *folder) {
+    const char *const names[] = {"jobs.json", "count-copies.json", "participations.json", "data-history.json"};
+    char path[LONGEST_PATH];
+    for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
+        if (join_path(path, folder, names[i]) && access(path, F_OK) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 const char *state_open(struct state *state, const char *folder) {
-    char counts[LONGEST_PATH], marker[LONGEST_PATH];
-    const char *const unwritable = "cannot be written; --state has to be a writable folder on a disk with free space";
+    char counts[LONGEST_PATH], copy[LONGEST_PATH], marker[LONGEST_PATH];
     state->folder = folder;
     state->jobs = 0;
-    if (!join_path(counts, folder, counts_file) || !join_path(marker, folder, marker_file) ||
-        (mkdir(folder, S_IRWXU) == 0 && !sync_parent(folder))) {
+    if (!join_path(counts, folder, counts_file) || !join_path(copy, folder, copy_file) ||
+        !join_path(marker, folder, marker_file) || (mkdir(folder, S_IRWXU) == 0 && !sync_parent(folder))) {
         return unwritable;
     }
     const int lock = open(folder, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
@@ -60,26 +134,24 @@ const char *state_open(struct state *state, const char *folder) {
         close(lock);
         return "another client is using this folder; stop that client";
     }
+    if (has_python_counts(folder)) {
+        return "has the counts of `umbel client`; keep using that client on this device";
+    }
     const bool initialized = access(marker, F_OK) == 0;
-    if (!initialized && access(counts, F_OK) != 0 && !save_counts(state)) {
+    if (!initialized && access(counts, F_OK) != 0 && access(copy, F_OK) != 0 && !save_counts(state)) {
         return unwritable;
     }
-    if (!load_counts(state, counts)) {
-        return "the file `participations` is missing or damaged; keep this device out of the pool, since starting over "
-               "would reset its privacy budget";
+    const char *const fault = load_both(state, counts, copy);
+    if (fault != NULL) {
+        return fault;
     }
     return initialized || replace_file(marker, (struct slice){(const uint8_t *)"", 0}) ? NULL : unwritable;
 }
 
-/* Returns the index of the job's record, or the number of jobs if there is none. */
 static size_t find_job(const struct state *state, const char *uid) {
     uint8_t digest[DIGEST_BYTES];
-    size_t index = 0;
     xxh3_128((const uint8_t *)uid, strlen(uid), digest);
-    while (index < state->jobs && memcmp(state->records[index].job, digest, DIGEST_BYTES) != 0) {
-        index++;
-    }
-    return index;
+    return find_record(state, digest);
 }
 
 bool state_has_job(const struct state *state, const char *uid) {
@@ -93,11 +165,7 @@ bool state_has_finished(const struct state *state, const char *uid) {
 
 uint32_t state_participations(const struct state *state, const char *uid) {
     const size_t index = find_job(state, uid);
-    uint32_t count = 0;
-    for (size_t i = 0; i < 4 && index < state->jobs; i++) {
-        count |= (uint32_t)state->records[index].participations[i] << (8 * i);
-    }
-    return count;
+    return index < state->jobs ? count_of(&state->records[index]) : 0;
 }
 
 bool state_is_used_up(const struct state *state, size_t limit) {

@@ -1,7 +1,8 @@
 /* What a device remembers across restarts: its jobs, its participations in each job, and its rest period.
 
    The server cannot recognize a device, so the privacy guarantee depends on these counts. They are written before the
-   work begins, and a damaged file is an error, never a fresh start. */
+   work begins, and a damaged file is an error, never a fresh start. They are kept in two files, and the higher count
+   holds, so that restoring one file lowers none. */
 #ifndef STATE_H
 #define STATE_H
 

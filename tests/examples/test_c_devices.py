@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import os
 import resource
+import signal
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from example_jobs.device_lives import live
 from example_jobs.fleet import pool_spec
 from example_jobs.mixed import EXAMPLE, SANITIZERS, build
 from manifests import job_manifest
@@ -38,6 +42,8 @@ class Bench:
         self.folder = folder
         self.data, self.out, self.state, self.metered = (folder / name for name in ("data", "out", "state", "metered"))
         self.data.write_text(ROWS)
+        self.more_options = folder / "options"  # read at each start
+        self.more_options.touch()
         self._program = program
         self._monkeypatch = monkeypatch
 
@@ -45,7 +51,7 @@ class Bench:
         self._monkeypatch.setitem(suite.CHECKS, "script", suite.Check(script, ""))
         job = resolve(parse(job_manifest("c-client", pool_spec(updates=3, rounds=3, rest=86_400))))
         command = [
-            *("bash", "-c", 'trap "" XFSZ; exec "$@" 2> >(cat)', "client", self._program),
+            *("bash", "-c", 'trap "" XFSZ; exec "$@" $(cat "$0") 2> >(cat)', self.more_options, self._program),
             *("--server", "{url}", "--server-name", "{name}", "--tls", "{tls}", "--data", self.data, "--out", self.out),
             *("--state", self.state, "--power", self.folder, "--metered", self.metered, *options),
         ]
@@ -169,14 +175,99 @@ async def test_after_a_broken_session_it_returns_only_for_its_open_task(bench: B
     await bench.play(script, "--pause", "200")
 
 
-async def test_a_task_that_a_new_session_repeats_is_counted_once(bench: Bench) -> None:
+async def test_a_repeated_task_is_counted_again_once_its_result_is_accepted(bench: Bench) -> None:
     async def script(stage: Scenario) -> None:
-        for expected in (2, 1, 1):
+        session, _ = await join_bounded_job(stage)
+        stage.give(session, 1)
+        session.refuse("COME_BACK", 0.01)  # it arrives during the training
+        for expected in (1, 1):
             session, left = await join_bounded_job(stage)
             assert left == expected
-            stage.give(session, 1)
-            (await stage.update(session, 1)).answer.set_result(scenario.ACCEPTED)
+            await stage.round(session, 1)
             session.end()
+        assert (await join_bounded_job(stage))[1] == 0
+
+    await bench.play(script, "--pause", "200")
+
+
+class LivingDevice:
+    """The client as `device_lives` drives it."""
+
+    def __init__(self, bench: Bench, stage: Scenario) -> None:
+        self._bench = bench
+        self._stage = stage
+
+    async def start(self, jobs: str | None) -> None:
+        await self.stop()
+        self._bench.more_options.write_text(f"--jobs {jobs}" if jobs else "")
+        await self._stage.restart()
+
+    async def stop(self) -> None:
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(self._stage.process.pid, signal.SIGKILL)
+        await self._stage.process.wait()
+
+    async def join(self, uid: str) -> PlayedSession | None:
+        """Returns the session in which the device has declared itself, or None if it stays out of the job."""
+        stage = self._stage
+        self._bench.offer_job(stage, uid)
+        for _ in range(2):
+            with contextlib.suppress(scenario.ClientFault):  # it has exited, or the session is of an earlier process
+                session = await stage.session()
+                hello = (await stage.message(session, "hello")).hello
+                stage.send_welcome(session, hello, noise_json=participations.TERMS.text)
+                if await session.messages.get():
+                    return session
+                if self._bench.log.endswith("waiting for the next job\n"):
+                    break
+        return None
+
+    async def train(self, uid: str, round_: int) -> bool:
+        session = await self.join(uid)
+        if session is None:
+            return False
+        try:
+            await self._stage.round(session, round_)
+        except scenario.ClientFault as fault:
+            if "sent decline instead of an update" not in str(fault):
+                raise
+            return False
+        finally:
+            session.end()
+        return True
+
+
+@pytest.mark.parametrize("seed", range(8))
+async def test_no_sequence_of_events_exceeds_the_approved_budgets(bench: Bench, seed: int) -> None:
+    await bench.play(lambda stage: live(LivingDevice(bench, stage), bench.state, seed, steps=10))
+
+
+@pytest.mark.parametrize("name", ["participations", "participations.copy"])
+async def test_an_older_file_lowers_no_count(bench: Bench, name: str) -> None:
+    async def script(stage: Scenario) -> None:
+        device = LivingDevice(bench, stage)
+        assert await device.train("a", 1)
+        older = (bench.state / name).read_bytes()
+        await device.start("2")
+        assert [await device.train("a", 2), await device.train("b", 1)] == [True, True]
+        await device.stop()
+        (bench.state / name).write_bytes(older)
+        await device.start("2")
+        assert [await device.train(uid, 3) for uid in "abc"] == [False, True, False]
+
+    await bench.play(script)
+
+
+async def test_only_a_higher_number_of_jobs_approves_another_budget(bench: Bench) -> None:
+    async def script(stage: Scenario) -> None:
+        device = LivingDevice(bench, stage)
+        assert await device.train("a", 1)
+        await device.stop()
+        (bench.state / "participations.copy").unlink()  # as in the state of an earlier release
+        for jobs, is_approved in ((None, False), ("all", False), ("2", True)):
+            await device.start(jobs)
+            assert await device.train("b", 1) == is_approved
+        assert "to approve that cost, set --jobs 2" in bench.log
 
     await bench.play(script)
 
@@ -315,6 +406,17 @@ def test_a_damaged_count_is_never_reset(program: Path, tmp_path: Path, damage: C
         with start_offline(program, tmp_path, "--state", state) as process:
             assert "`participations` is missing or damaged" in process.communicate(timeout=60)[1]
         assert process.returncode == 2
+
+
+@pytest.mark.parametrize(
+    ("name", "fault"), [("jobs.json", "has the counts of `umbel client`"), ("participations.copy", "damaged")]
+)
+@pytest.mark.usefixtures("authority")
+def test_it_stops_at_counts_that_it_cannot_read(program: Path, tmp_path: Path, name: str, fault: str) -> None:
+    state = tmp_path / "state"
+    first_line(start_offline(program, tmp_path, "--state", state))
+    (state / name).write_text("{}")
+    assert fault in first_line(start_offline(program, tmp_path, "--state", state))
 
 
 @pytest.mark.usefixtures("authority")

@@ -37,3 +37,6 @@ def test_a_device_keeps_its_counts(file: Path, tmp_path: Path) -> None:
     count = ParticipationCount(state, "open")
     count.close()
     assert (count.remaining(5), final_job(state)) == (3, "finished")
+    with JobLedger.locked(state, 1) as ledger:  # as without --jobs
+        ledger.require_no_job_folder()
+        assert (ledger.used, ledger.current, ledger.copies.count("open", "participations")) == (2, "open", 2)

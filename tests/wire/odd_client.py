@@ -60,14 +60,14 @@ class Client:
     async def take_part(self) -> bool:
         """Returns whether the job is over for this client."""
         session = await self.connection.session()
-        features = ["counts-participations"] if WRONG in ("uncounted", "forgets", "unbounded") else []
+        features = ["counts-participations"] if WRONG in ("uncounted", "forgets", "unbounded", "recount") else []
         hello = pb.Hello(protocol_versions=[9 if WRONG == "version" else 1], features=features)
         await session.send(pb.ClientMessage(hello=hello))
         async for message in session:
             kind = message.WhichOneof("kind")
             if kind == "welcome":
                 self.welcome = message.welcome
-                left = {"forgets": 2, "unbounded": 1 if (TLS / "trained").exists() else 2}.get(WRONG, 0)
+                left = {"forgets": 2, "recount": 2, "unbounded": 1 if (TLS / "trained").exists() else 2}.get(WRONG, 0)
                 declare = pb.Declare(num_examples=0 if WRONG == "examples" else 5, participations_left=left)
                 await session.send(pb.ClientMessage(declare=declare))
             elif kind == "task":

@@ -59,6 +59,7 @@ FAULTS = {
     "deadline": ("expires", GONE),
     "uncounted": ("counts", "participations_left is 0 before its first task; "),
     "forgets": ("counts", "participations_left is 2 after one task and a restart; "),
+    "recount": ("recounts", "it did not decline a task beyond maxParticipations"),
     "unbounded": ("counts", "it did not decline a task beyond maxParticipations"),
 }
 
@@ -117,6 +118,11 @@ async def test_a_device_of_a_pool_has_to_name_itself(tmp_path: Path) -> None:
     assert "umbel-device must name the device" in result.fault
 
 
+async def test_a_device_of_a_pool_has_to_remember_its_job(tmp_path: Path) -> None:
+    (result,) = [result async for result in results(pool_job(), tmp_path, "forgets", "remembers")]
+    assert result.fault.startswith("it joined a second job after a restart")
+
+
 async def test_a_device_of_a_pool_has_to_stay_away(tmp_path: Path) -> None:
     (result,) = [result async for result in results(pool_job(), tmp_path, "haste", "rests")]
     assert result.fault.startswith("it reconnected before the 3 s were over")
@@ -151,6 +157,7 @@ async def test_the_client_in_python_does_everything_right(tmp_path: Path, scheme
     assert not done["uploads"].note
     assert not done["rests"].note
     assert not done["counts"].note
+    assert bool(done["remembers"].note) == (job.spec.pool is None)
 
 
 def test_every_refusal_has_a_check() -> None:

@@ -94,7 +94,7 @@ STOP_SECONDS = 10.0  # less than the grace period that a pod or `umbel run` give
     type=JobLimit(),
     metavar="N|all",
     help="For a device of a pool: keep running, and take part in N successive jobs at this address, or in all of them. "
-    "Each job costs its own privacy budget.",
+    "Each job costs its own privacy budget, so under differential privacy the default is 1 and all is not allowed.",
 )
 @click.option("--report", type=click.Path(path_type=Path), help="Write the job's outcome to this file as JSON.")
 @click.option(

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import logging
 import math
 import os
 import signal
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -20,6 +22,7 @@ from umbel.client.channel.requests import ClientSetup
 from umbel.client.connection import already_ended, fence, giving_up
 from umbel.client.connection.code_check import CodeCheck
 from umbel.client.connection.device_member import DeviceMember
+from umbel.client.connection.job_admission import JobFinished, admit_job
 from umbel.client.connection.member import NotApproved, Paused, RefusedError
 from umbel.client.connection.successive_jobs import SuccessiveJobs
 from umbel.client.connection.training_member import TrainingMember
@@ -34,7 +37,7 @@ from umbel.client.ranks.local import local_ranks
 from umbel.client.ranks.place import Place
 from umbel.client.reporting import ending
 from umbel.client.reporting.time_totals import Timekeeper
-from umbel.client.storage.job_ledger import MODEL, JobLedger, require_no_ledger
+from umbel.client.storage.job_ledger import MODEL, JobLedger
 from umbel.client.work.user_code import UserCode
 from umbel.common.contracts import exit_codes, job_states
 from umbel.common.contracts.script_command import ScriptCommand
@@ -46,6 +49,8 @@ from umbel.programs.preparing_member import PreparingMember
 from umbel.sizing.silo import SiloTooSmall
 from umbel.wire.credentials import Credentials
 from umbel.wire.transport import Connection
+
+log = logging.getLogger("umbel.client")
 
 NO_FILES = ".umbel-no-files"  # an empty folder in the state, which stands for that of an installed client
 
@@ -172,10 +177,8 @@ async def _take_part(
 ) -> int:
     member: TrainingMember | None = None
 
-    async def take_part() -> None:
+    async def take_part(ledger: JobLedger | None) -> None:
         state = Path(setup.state)
-        if options.gate is not None:
-            require_no_ledger(state)
         if options.reports:
             if options.gate is not None and ending.final_job(state):
                 await options.gate.wait_until_open()
@@ -190,6 +193,8 @@ async def _take_part(
             old_encoding=options.old_encoding,
             notes_rounds=bool(options.reports),
             pod_messages=[path for path in options.reports if path == ending.MESSAGE],
+            charge_job=ledger.charge if ledger else None,
+            copies=ledger.copies if ledger else None,
         )
 
         async def work(code: UserCode) -> tuple[str, str]:
@@ -197,8 +202,12 @@ async def _take_part(
             ended = await _prepare(setup, connect, credentials, approved, options)
             if ended:
                 return ended
-            member = _make_member(setup, code, connect, protection, options)
-            return await member.run(), code.job_uid
+            member = _make_member(setup, code, connect, protection, options, ledger)
+            try:
+                return await member.run(), code.job_uid
+            except JobFinished as finished:
+                log.info("%s", finished)
+                return job_states.COMPLETE, finished.uid
 
         if options.place.size == options.local_ranks == 1:
             code = UserCode(Process(setup), state, shares_exceptions=setup.shares_exceptions, timekeeper=timekeeper)
@@ -212,15 +221,27 @@ async def _take_part(
             async with ranks as leader:
                 code = UserCode(leader, state, shares_exceptions=setup.shares_exceptions, timekeeper=timekeeper)
                 outcome, uid = await leader.guard(work(code))
+        if ledger and ledger.has_model_of(uid):
+            ledger.finish(uid)
         ending.say_ended(outcome, state, uid, options.reports)
 
     async def leave() -> None:
         if member is not None:
             await member.leave(options.stop_seconds, requeues="SLURM_JOB_ID" in os.environ)
 
-    status = await until_stopped(_fenced(take_part(), options.token) if options.token else take_part(), leave)
+    with _ledger_for_one_job(Path(setup.state)) if options.gate else contextlib.nullcontext() as ledger:
+        taking_part = take_part(ledger)
+        status = await until_stopped(_fenced(taking_part, options.token) if options.token else taking_part, leave)
     ignore_term()
     return status
+
+
+@contextlib.contextmanager
+def _ledger_for_one_job(state: Path) -> Iterator[JobLedger]:
+    """Yields the ledger of a device without --jobs, which has approved one privacy budget."""
+    with JobLedger.locked(state, limit=1) as ledger:
+        ledger.require_no_job_folder()
+        yield ledger
 
 
 async def _take_part_in_jobs(
@@ -238,11 +259,12 @@ async def _take_part_in_jobs(
             folder,
             credentials,
             device_state=state,
-            charge_job=partial(ledger.charge, uid),
+            charge_job=ledger.charge,
+            copies=ledger.copies,
         )
         process = Process(replace(setup, state=str(folder), stored_model=str(state / MODEL)))
         code = UserCode(process, folder, shares_exceptions=setup.shares_exceptions)
-        member = _make_member(setup, code, connect, protection, options, job_uid=uid)
+        member = _make_member(setup, code, connect, protection, options, ledger, job_uid=uid)
         try:
             await member.run()
         finally:
@@ -283,6 +305,7 @@ def _make_member(
     connect: Connect,
     protection: Protection,
     options: ClientOptions,
+    ledger: JobLedger | None,
     job_uid: str | None = None,
 ) -> TrainingMember:
     if options.gate is not None:
@@ -296,6 +319,7 @@ def _make_member(
             weight=options.weight,
             code_check=CodeCheck(setup.client, setup.paths, is_device=True),
             job_uid=job_uid,
+            admit_job=partial(admit_job, ledger) if ledger else None,
         )
     return TrainingMember(
         code,

@@ -182,9 +182,27 @@ class Scenario:
         noise_json: str | None = None,
         rest_seconds: float = 0.0,
     ) -> pb.Declare:
-        """Answers Hello, and returns the client's Declare.
+        """Answers Hello, and returns the client's Declare. For the options, see `send_welcome`."""
+        self.send_welcome(session, hello, epoch=epoch, noise_json=noise_json, rest_seconds=rest_seconds)
+        declare = (await self.message(session, "declare", seconds=600)).declare
+        if not 1 <= declare.num_examples <= self._subject.job.spec.limits.max_examples:
+            raise ClientFault(f"num_examples in Declare is {declare.num_examples}")
+        return declare
+
+    def send_welcome(
+        self,
+        session: PlayedSession,
+        hello: pb.Hello,
+        *,
+        epoch: int = 1,
+        noise_json: str | None = None,
+        rest_seconds: float = 0.0,
+        uid: str | None = None,
+    ) -> None:
+        """Answers Hello.
 
         Args:
+            uid: Replaces the job's uid. The server takes no requests for that job.
             noise_json: Replaces the job's differential privacy.
             rest_seconds: Replaces ``pool.restSeconds``, which would keep a device away for the rest of a check.
         """
@@ -195,7 +213,7 @@ class Scenario:
         message = messages.welcome(
             version,
             subject.job,
-            uid=UID,
+            uid=uid or UID,
             epoch=epoch,
             config=subject.config,
             layouts=(subject.down, subject.up),
@@ -206,10 +224,6 @@ class Scenario:
         if noise_json is not None:
             message.welcome.noise_json = noise_json
         session.send(message)
-        declare = (await self.message(session, "declare", seconds=600)).declare
-        if not 1 <= declare.num_examples <= subject.job.spec.limits.max_examples:
-            raise ClientFault(f"num_examples in Declare is {declare.num_examples}")
-        return declare
 
     def give(
         self,

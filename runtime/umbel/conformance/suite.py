@@ -44,7 +44,7 @@ CHECKS = {
     **_named(transfers.repeats, transfers.resends, transfers.uploads, transfers.persists, transfers.desists),
     **_named(transfers.drops, transfers.concedes, transfers.keeps, transfers.yields, transfers.expires),
     **_named(refusals.waits, refusals.slows, refusals.rests),
-    **_named(participations.counts),
+    **_named(participations.counts, participations.recounts, participations.remembers),
     **{
         name: Check(partial(refusals.obeys, reason=reason), f"{inspect.getdoc(refusals.obeys)} {reason}")
         for name, reason in PERMANENT.items()

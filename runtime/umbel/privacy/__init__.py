@@ -11,6 +11,7 @@ charged before it begins, even if it then fails. A value that cannot be bounded 
 - `terms` has the settings as a silo has approved them, and `noise` derives the size of the noise from them.
 - `rdp_accountant` is the Rényi accountant. `pld_accountant` and `loss_distribution` are the PLD accountant.
 - `stored_budget` counts a silo's attempts on its disk, and `participation_count` those of a pool's device.
+  `count_copies` keeps a device's counts a second time.
 - `sent_evaluation` makes a repeated evaluation free, and `upload_note` keeps a restarted device from being counted
   twice in one sum.
 - `dp_sgd` has the limits of one private training. `umbel.frameworks.torch.dp_sgd` implements it, next to the torch

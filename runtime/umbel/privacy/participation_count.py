@@ -15,10 +15,12 @@ from typing import NamedTuple
 
 from umbel.common import files
 from umbel.errors import UmbelError
+from umbel.privacy.count_copies import JobCopy, are_counts
 
 FILE = "participations.json"  # the count of each job, by its uid
 LOCK_FILE = "participations.lock"
 MARKER_FILE = "has-participated"  # tells a lost count from a first start
+COPY_NAME = "participations"  # of the count in `count_copies`
 
 
 class CountUnusable(UmbelError):
@@ -35,9 +37,13 @@ class TaskId(NamedTuple):
 
 
 class ParticipationCount:
-    """The count in the folder ``state``, which is locked until `close`. Raises CountUnusable."""
+    """The count in the folder ``state``, which is locked until `close`. Raises CountUnusable.
 
-    def __init__(self, state: Path, job_uid: str) -> None:
+    If the count differs from its ``copy``, the higher one holds.
+    """
+
+    def __init__(self, state: Path, job_uid: str, copy: JobCopy | None = None) -> None:
+        self._copy = copy
         self._path = state / FILE
         self._job_uid = job_uid
         self._last_task: TaskId | None = None
@@ -64,7 +70,10 @@ class ParticipationCount:
                 self._write_marker()
 
     def remaining(self, bound: int) -> int:
-        return max(0, bound - self._counts.get(self._job_uid, 0))
+        return max(0, bound - self._used())
+
+    def _used(self) -> int:
+        return max(self._counts.get(self._job_uid, 0), self._copy.get(COPY_NAME) if self._copy else 0)
 
     def charge(self, task: TaskId, bound: int) -> bool:
         """Counts a task, and returns whether the device may do it. Raises OSError, and then it may not."""
@@ -74,12 +83,18 @@ class ParticipationCount:
             return True
         if not self.remaining(bound):
             return False
-        counts = self._counts | {self._job_uid: self._counts.get(self._job_uid, 0) + 1}
+        counts = self._counts | {self._job_uid: self._used() + 1}
         files.replace(self._path, json.dumps(counts).encode(), durable=True)
         self._counts = counts
         self._write_marker()
+        if self._copy:
+            self._copy.raise_to({COPY_NAME: counts[self._job_uid]})
         self._last_task = task
         return True
+
+    def end_task(self) -> None:
+        """Makes the last task count again if it is repeated, because its result may be in a sum by then."""
+        self._last_task = None
 
     def close(self) -> None:
         self._lock.close()
@@ -103,6 +118,6 @@ def read_counts(path: Path) -> dict[str, int]:
         if path.with_name(MARKER_FILE).exists():
             raise ValueError("it is missing, although this device has counted tasks") from None
         return {}
-    if not isinstance(counts, dict) or not all(type(count) is int and count >= 0 for count in counts.values()):
+    if not are_counts(counts):
         raise ValueError("it is corrupt")
-    return counts
+    return dict(counts)

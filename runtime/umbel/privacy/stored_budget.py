@@ -6,9 +6,11 @@ import json
 from pathlib import Path
 
 from umbel.common import files
+from umbel.privacy.count_copies import JobCopy
 from umbel.privacy.rdp_accountant import BudgetPlan
 
 FILE = "budget.json"
+KINDS = ("trainings", "evaluations")
 
 
 class StoredBudget:
@@ -16,19 +18,17 @@ class StoredBudget:
 
     If the file cannot be read, the whole budget counts as spent. If there is no file, the silo assumes that it took
     part in all earlier rounds. The count belongs to the state folder and not to a job's uid, since the server chooses
-    the uid.
+    the uid. A device also keeps a ``copy`` of the count, and the higher one holds.
     """
 
-    def __init__(self, state: Path, plan: BudgetPlan) -> None:
+    def __init__(self, state: Path, plan: BudgetPlan, copy: JobCopy | None = None) -> None:
+        self._copy = copy
         self._path = state / FILE
         self._max_attempts = {"trainings": plan.trainings, "evaluations": plan.evaluations}
         self._spent: dict[str, int] | None = None  # None without a file, until a task names the round
         try:
-            stored = json.loads(self._path.read_text("utf-8"))
-            self._spent = {kind: int(stored[kind]) for kind in self._max_attempts}
-        except FileNotFoundError:
-            pass
-        except (OSError, ValueError, TypeError, KeyError):
+            self._spent = read_spent(self._path)
+        except (OSError, ValueError):
             self._spent = dict(self._max_attempts)
 
     def _get_spent(self, round_: int) -> dict[str, int]:
@@ -37,6 +37,8 @@ class StoredBudget:
             earlier_rounds = max(0, round_ - 1)
             evaluations = earlier_rounds * self._max_attempts["evaluations"] // max(1, self._max_attempts["trainings"])
             self._spent = {"trainings": earlier_rounds, "evaluations": evaluations}
+        if self._copy:
+            self._spent = {kind: max(count, self._copy.get(kind)) for kind, count in self._spent.items()}
         return self._spent
 
     def has_room(self, kind: str, round_: int) -> bool:
@@ -52,3 +54,21 @@ class StoredBudget:
         spent = self._get_spent(round_)
         spent[kind] += 1
         files.replace(self._path, json.dumps(spent).encode(), durable=True)
+        if self._copy:
+            self._copy.raise_to(spent)
+
+
+def read_spent(path: Path) -> dict[str, int] | None:
+    """Returns the stored attempts of each kind, or None if there is no file.
+
+    Raises:
+        OSError: The file cannot be read.
+        ValueError: The file is corrupt.
+    """
+    try:
+        stored = json.loads(path.read_text("utf-8"))
+        return {kind: int(stored[kind]) for kind in KINDS}
+    except FileNotFoundError:
+        return None
+    except (TypeError, KeyError):
+        raise ValueError("it is corrupt") from None

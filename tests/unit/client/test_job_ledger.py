@@ -13,9 +13,12 @@ import pytest
 
 from umbel.client.channel.process import DiskFault
 from umbel.client.reporting.ending import final_job
-from umbel.client.storage.job_ledger import JobLedger, require_no_ledger
+from umbel.client.storage.job_ledger import JobLedger
 from umbel.client.storage.tensor_files import write_tensors
 from umbel.errors import CliError
+from umbel.privacy.count_copies import JobCopy
+from umbel.privacy.rdp_accountant import BudgetPlan
+from umbel.privacy.stored_budget import StoredBudget
 
 
 def store_model(folder: Path, uid: str) -> None:
@@ -63,6 +66,7 @@ def test_finishing_keeps_only_the_model_and_the_counts(tmp_path):
     ledger.finish("failed without a model")
     assert final_job(tmp_path) == "a"
     assert {path.name for path in tmp_path.rglob("*")} == {
+        "count-copies.json",
         "jobs",
         "jobs.json",
         "model.safetensors",
@@ -112,7 +116,7 @@ def test_a_damaged_or_missing_ledger_stops_the_client(tmp_path, content):
     (tmp_path / "jobs.json").unlink()
     if content is not None:
         (tmp_path / "jobs.json").write_text(content)
-    with pytest.raises(CliError, match=r"jobs\.json: cannot read the count of jobs"):
+    with pytest.raises(CliError, match=r"jobs\.json: cannot read the count"):
         JobLedger(tmp_path, 1)
     assert folder.is_dir()
 
@@ -124,25 +128,86 @@ def test_jobs_from_before_the_option_count(tmp_path):
     assert [ledger.may_join(uid) for uid in "abc"] == [False, True, False]
 
 
-@pytest.mark.parametrize("name", ["budget.json", "private-000003.safetensors"])
-def test_the_option_cannot_be_added_during_a_job_with_a_state_of_its_own(tmp_path, name):
-    (tmp_path / name).touch()
-    with pytest.raises(CliError, match="finish that job without --jobs"):
-        JobLedger(tmp_path, 2)
+@pytest.mark.parametrize("name", ["count-copies.json", "participations.json", "jobs/*/budget.json"])
+@pytest.mark.parametrize("content", ["", "[]", '{"a": -1}'])
+def test_any_damaged_count_stops_the_client(tmp_path, name, content):
+    (start_job(JobLedger(tmp_path, 1), "a") / "budget.json").touch()
+    (tmp_path / "participations.json").write_text('{"a": 1}')
+    next(tmp_path.glob("jobs/*/budget.json")).write_text('{"trainings": 1, "evaluations": 0}')
+    (path,) = tmp_path.glob(name)
+    path.write_text(content)
+    for _ in range(2):
+        with pytest.raises(CliError, match=f"{path.name}: cannot read the count .* keep this device out of the pool"):
+            JobLedger(tmp_path, 1)
+
+
+def test_deleting_the_ledger_with_its_folders_stops_the_client(tmp_path):
+    start_job(JobLedger(tmp_path, 1), "a")
+    shutil.rmtree(tmp_path / "jobs")
+    (tmp_path / "jobs.json").unlink()
+    with pytest.raises(CliError, match="cannot read the count"):
+        JobLedger(tmp_path, 1)
+
+
+@pytest.mark.parametrize("witness", ["count-copies.json", "participations.json"])
+def test_an_older_ledger_adds_no_jobs(tmp_path, witness):
+    ledger = JobLedger(tmp_path, 2)
+    start_job(ledger, "a")
+    older = (tmp_path / "jobs.json").read_bytes()
+    start_job(ledger, "b")
+    if witness == "participations.json":  # as in the state of an earlier release
+        (tmp_path / "count-copies.json").unlink()
+        (tmp_path / witness).write_text('{"a": 1, "b": 1}')
+    (tmp_path / "jobs.json").write_bytes(older)
+    assert [JobLedger(tmp_path, 2).may_join(uid) for uid in "abc"] == [False, True, False]
+
+
+@pytest.mark.parametrize("fault", ["restored", "deleted"])
+def test_the_budget_of_dp_sgd_outlasts_its_file(tmp_path, fault):
+    plan = BudgetPlan(training=0.5, evaluation=0.0, trainings=2, evaluations=0)
+    ledger = JobLedger(tmp_path, 1)
+    folder = start_job(ledger, "a")
+    budget = StoredBudget(folder, plan, JobCopy(ledger.copies, "a"))
+    budget.charge("trainings", 1)
+    older = (folder / "budget.json").read_bytes()
+    budget.charge("trainings", 2)
+    (folder / "budget.json").unlink()
+    if fault == "restored":
+        (folder / "budget.json").write_bytes(older)
+    assert not StoredBudget(folder, plan, JobCopy(JobLedger(tmp_path, 1).copies, "a")).has_room("trainings", 1)
+
+
+def test_a_job_from_before_the_option_keeps_its_state(tmp_path):
     store_model(tmp_path, "a")
     (tmp_path / "data-history.json").write_text('{"job": "b"}')
-    with pytest.raises(CliError, match="finish that job without --jobs"):
-        JobLedger(tmp_path, 2)
-    store_model(tmp_path, "b")
+    (tmp_path / "budget.json").write_text('{"trainings": 4, "evaluations": 1}')
     ledger = JobLedger(tmp_path, 2)
-    assert (ledger.used, ledger.may_join("b")) == (1, False)
+    assert [ledger.may_join(uid) for uid in "abc"] == [False, True, False]
+    assert (ledger.open("b"), ledger.copies.count("b", "trainings")) == (tmp_path, 4)
+    store_model(tmp_path, "b")
+    ledger.finish("b")
+    assert (ledger.is_done, final_job(tmp_path)) == (True, "b")
 
 
-def test_the_option_cannot_be_removed(tmp_path):
-    require_no_ledger(tmp_path)
-    start_job(JobLedger(tmp_path, 1), "a")
-    with pytest.raises(CliError, match="was used with --jobs"):
-        require_no_ledger(tmp_path)
+def test_a_budget_without_a_uid_counts_as_a_job(tmp_path):
+    (tmp_path / "budget.json").write_text('{"trainings": 4, "evaluations": 1}')
+    assert not JobLedger(tmp_path, 1).may_join("a")
+
+
+@pytest.mark.parametrize("name", ["budget.json", "private-000003.safetensors"])
+def test_the_option_cannot_be_removed_during_a_job_with_a_state_of_its_own(tmp_path, name):
+    ledger = JobLedger(tmp_path, 1)
+    folder = start_job(ledger, "a")
+    ledger.require_no_job_folder()
+    (folder / name).touch()
+    with pytest.raises(CliError, match="keep that option"):
+        ledger.require_no_job_folder()
+
+
+def test_the_state_of_the_client_in_c_is_refused(tmp_path):
+    (tmp_path / "participations").touch()
+    with pytest.raises(CliError, match="has the counts of the client in C"):
+        JobLedger(tmp_path, 1)
 
 
 def test_a_uid_is_never_a_path(tmp_path):

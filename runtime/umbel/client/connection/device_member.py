@@ -42,7 +42,7 @@ class JobReplaced(RefusedError):
 
     def __init__(self) -> None:
         super().__init__(
-            "a different job is now running at this address; restart the client, with --jobs to follow successive jobs"
+            "a different job is now running at this address; to follow successive jobs, set --jobs to their number"
         )
 
 
@@ -51,6 +51,7 @@ class DeviceMember(TrainingMember):
 
     Args:
         job_uid: The job to which the state folder belongs. By default it is the first one that the server names.
+        admit_job: Is called with each Welcome, and raises RefusedError if the device must not join the job.
         backoff: The pauses between sessions.
     """
 
@@ -67,6 +68,7 @@ class DeviceMember(TrainingMember):
         weight: int = 0,
         code_check: CodeCheck | None = None,
         job_uid: str | None = None,
+        admit_job: Callable[[pb.Welcome], None] | None = None,
         backoff: Backoff | None = None,
     ) -> None:
         super().__init__(
@@ -74,6 +76,7 @@ class DeviceMember(TrainingMember):
         )
         self._gate = gate
         self._job_uid = job_uid
+        self._admit_job = admit_job
         self._backoff = backoff or DeviceBackoff()
         self._rest_seconds = 0.0
         self._rest_ends = -math.inf  # on the loop's clock
@@ -142,6 +145,8 @@ class DeviceMember(TrainingMember):
     async def _welcome(self, link: Link, welcome: pb.Welcome) -> None:
         if self._job_uid not in (None, welcome.job_uid):
             raise JobReplaced
+        if self._admit_job is not None:
+            self._admit_job(welcome)
         self._job_uid = welcome.job_uid
         self._rest_seconds = welcome.rest_seconds
         self._explained_certificate = False

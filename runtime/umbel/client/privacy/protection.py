@@ -32,6 +32,7 @@ from umbel.common.contracts.protocol_features import (
 )
 from umbel.common.contracts.script_command import STAND_IN, ScriptCommand
 from umbel.errors import UmbelError
+from umbel.privacy.count_copies import CountCopies, JobCopy
 from umbel.privacy.noise import Noise
 from umbel.privacy.participation_count import ParticipationCount, TaskId
 from umbel.privacy.sent_evaluation import SentEvaluation
@@ -58,7 +59,8 @@ class Protection:
         notes_rounds: Whether to record the rounds in which an update was sent. For ``pod_messages``, see `sent_rounds`.
         preparing: Whether the client answers the questions of spec.prepare.
         device_state: With --jobs, the folder that outlasts the job's ``state``. It has the participation counts.
-        charge_job: With --jobs, counts this job on the disk. It is called before each task, and raises OSError.
+        charge_job: Counts a device's job on the disk, by its uid. It is called before each task, and raises OSError.
+        copies: The second copy of a device's counts.
 
     Attributes:
         noise: Set if this silo has to train by DP-SGD.
@@ -77,7 +79,8 @@ class Protection:
         pod_messages: Sequence[Path] = (),
         preparing: bool = False,
         device_state: Path | None = None,
-        charge_job: Callable[[], None] | None = None,
+        charge_job: Callable[[str], None] | None = None,
+        copies: CountCopies | None = None,
     ) -> None:
         approved = privacy_file.read(file) if file else None
         terms = approved.terms if approved else None
@@ -91,6 +94,8 @@ class Protection:
         self._state = state
         self._device_state = device_state or state
         self._charge_job = charge_job
+        self._copies = copies
+        self._job_uid = ""
         self._notes_rounds = notes_rounds
         self._pod_messages = pod_messages
         self._sent: sent_rounds.SentRounds | None = None
@@ -162,13 +167,21 @@ class Protection:
 
     def join(self, job_uid: str) -> None:
         """Opens the job's privacy budget and its record of sent rounds. Raises CodeFault."""
+        self._job_uid = job_uid
         if self._notes_rounds and (self._sent is None or self._sent.job != job_uid):
             self._sent = sent_rounds.SentRounds(self._state, job_uid, self._pod_messages)
         if self.noise is not None:
-            self._budget = StoredBudget(self._state, self.noise.terms.plan)
+            self._budget = StoredBudget(self._state, self.noise.terms.plan, self._job_copy())
             stored = SentEvaluation.load(self._state)
             self._sent_evaluation = stored if stored and stored.job_uid == job_uid else None
         self.aggregation.join(job_uid)
+
+    def _job_copy(self) -> JobCopy | None:
+        return JobCopy(self._copies, self._job_uid) if self._copies else None
+
+    @property
+    def counts_participations(self) -> bool:
+        return self._participations is not None
 
     def adopt_bound(self, welcome: pb.Welcome) -> int:
         """Holds the device to the job's maxParticipations, if it has any. Returns how many are left, for Declare.
@@ -180,7 +193,7 @@ class Protection:
             return 0
         self._max_participations = noise["max_participations"]
         if self._participations is None:
-            self._participations = ParticipationCount(self._device_state, welcome.job_uid)
+            self._participations = ParticipationCount(self._device_state, welcome.job_uid, self._job_copy())
         return self._participations.remaining(self._max_participations)
 
     def open_upload_note(self, welcome: pb.Welcome) -> None:
@@ -221,7 +234,7 @@ class Protection:
                 return False
         if self._charge_job is not None:
             try:
-                self._charge_job()
+                self._charge_job(self._job_uid)
             except OSError as error:
                 running.reply = self._decline_uncharged(running, error)
                 return False
@@ -298,6 +311,8 @@ class Protection:
 
     async def seal(self, running: RunningTask, reply: Reply, transfer: Transfer) -> Reply:
         """Returns what may be sent of a result."""
+        if self._participations is not None and not isinstance(reply, pb.Decline):
+            self._participations.end_task()
         if isinstance(reply, pb.Decline) and self.has_budget and look_up(reply.failure.code) in OF_UPDATES:
             reply.failure.code = ""  # it depends on the data, and has no noise
         if isinstance(reply, pb.Evaluation) and self.noise is not None:

@@ -80,6 +80,7 @@ class RunningTask:
     reply: Reply | None = None
     closed: bool = False
     sent: bool = False
+    answered: bool = False  # the server has given its final answer to the reply
     compressed: list[memoryview] | None = None
     masked: Callable[[], Iterator[memoryview]] | None = None  # yields the update under secure aggregation
     model_sha256: bytes = b""  # of a stored evaluation's model, which need not be in the buffer
@@ -89,6 +90,11 @@ class RunningTask:
     def is_same(self, task: pb.Task) -> bool:
         """Whether the server has sent this task again, as it does in a new session."""
         return task.epoch == self.task.epoch and self.is_for(task.phase, task.round, task.attempt)
+
+    @property
+    def may_be_in_sum(self) -> bool:
+        """Whether the client is done with sending a result that the server may have accepted."""
+        return isinstance(self.reply, pb.UpdateHeader | pb.Evaluation) and (self.answered or self.closed)
 
     @property
     def not_eligible(self) -> bool:

@@ -74,6 +74,9 @@ class TaskRunner:
         """Starts a task, with the work that has been done for it already."""
         now = asyncio.get_running_loop().time()
         last = self._running
+        if last is not None and last.is_same(task) and last.may_be_in_sum and self._protection.counts_participations:
+            self.drop()  # a server that has lost its state asks for a second sum, which has to be charged
+            last = None
         if last is not None and not last.closed and last.is_same(task):
             # It comes again in each new session. The timeout may have been raised since the last one.
             self._update_deadline(last, task.seconds_left, task.grace_seconds, task.timeout_seconds)
@@ -302,6 +305,7 @@ class TaskRunner:
                 log.warning("round %d: the failure is not reported, because the client is ending", running.task.round)
                 return
             await self.transfers.send(running)
+            running.answered = True
             self._note_progress()
             if not running.closed:
                 self._protection.note_answered(running)
