@@ -196,7 +196,6 @@ nav:
       - Analyses:
           - reference/analysis.md
           - reference/disclosure.md
-          - reference/exact-results.md
       - Data sources:
           - reference/table-formats.md
           - reference/databases.md

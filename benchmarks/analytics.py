@@ -66,7 +66,7 @@ def write(path: Path, rows: int, features: int, seed: int = 0) -> None:
 def silo(path: Path, features: int, steps: list[dict[str, Any]], **derived: Any) -> QuestionContext:
     columns = {f"x{index}": {} for index in range(features)} | {"y": {"levels": [0, 1]}} | derived
     analysis = {"columns": columns, "steps": steps}
-    table = {"allowTrees": True}
+    table = {"allowTrees": True, "allowExactResults": True}
     return QuestionContext(silo=path.stem, dataset=Dataset("table", path), analysis=analysis, table=table, min_cohort=1)
 
 

@@ -1874,8 +1874,8 @@ spec:
                     enum: [EachSilo, Sum]
                   results:
                     description: 'How results protect patients. Rounded hides small counts and rounds
-                      all other numbers, and needs each site''s consent. Exact refuses steps that would
-                      reveal a few rows together. Default: Exact.'
+                      all other numbers. Exact only hides small counts, and needs each site''s allowExactResults.
+                      Default: Rounded.'
                     type: string
                     enum: [Exact, Rounded]
               data:

@@ -59,8 +59,10 @@ def cohort(rows: int = 600) -> pd.DataFrame:
 def contexts(
     folder: Path, pooled: pd.DataFrame, columns: dict, steps: list[dict], settings: dict | None = None, **terms: Any
 ) -> list[QuestionContext]:
-    """``settings``: further fields of spec.analysis."""
-    analysis = Analysis.model_validate({"columns": columns, "steps": steps, **(settings or {})})
+    """``settings``: further fields of spec.analysis. By default the results are exact, and the sites allow that."""
+    settings = {"results": "Exact"} | (settings or {})
+    terms["table"] = {"allowExactResults": True} | terms.get("table", {})
+    analysis = Analysis.model_validate({"columns": columns, "steps": steps, **settings})
     assert list(faults(analysis)) == []
     approved, silos = analysis.model_dump(mode="json", by_alias=True, exclude_none=True), []
     for number, (_, rows) in enumerate(pooled.groupby("silo"), 1):
@@ -86,5 +88,5 @@ def rounded(
     folder: Path, pooled: pd.DataFrame, columns: dict, *steps: dict, person: str | None = None, **terms: Any
 ) -> dict[str, Any]:
     """Is `analyse` with rounded results. ``person``: the column that identifies a person in every silo."""
-    terms = {"table": {"allowRoundedResults": True, "person": person}} | terms
+    terms = {"table": {"person": person}} | terms
     return analyse(folder, pooled, columns, *steps, settings={"results": "Rounded"}, **terms)

@@ -8,7 +8,6 @@ metadata:
   name: analysis
 spec:
   analysis:
-    results: Rounded
     columns:
       species: {levels: [Adelie, Chinstrap, Gentoo]}
       sex: {levels: [female, male]}

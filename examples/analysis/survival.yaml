@@ -8,7 +8,6 @@ metadata:
   name: survival
 spec:
   analysis:
-    results: Rounded
     columns:
       days: {from: time}
       died: {from: status, levels: [0, 1]}

@@ -8,6 +8,7 @@ metadata:
   name: trees
 spec:
   analysis:
+    results: Exact
     columns:
       species: {levels: [Adelie, Chinstrap, Gentoo]}
       sex: {levels: [female, male]}

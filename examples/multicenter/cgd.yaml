@@ -9,7 +9,6 @@ spec:
   privacy:
     secureAggregation: Everyone
   analysis:
-    results: Rounded
     rulesApplyTo: Sum
     minSiloRows: 4  # the smallest center
     columns:

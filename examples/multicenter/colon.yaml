@@ -6,7 +6,6 @@ metadata:
   name: colon
 spec:
   analysis:
-    results: Rounded
     columns:
       endpoint: {from: etype, levels: [1, 2], labels: [recurrence, death]}  # each patient has a row for both
       arm: {from: rx, levels: [Obs, Lev, Lev+5FU], labels: [observation, levamisole, levamisole + 5-FU]}

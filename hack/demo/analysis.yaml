@@ -4,7 +4,6 @@ kind: FederatedJob
 metadata: {name: demo-analysis}
 spec:
   analysis:
-    results: Rounded
     columns:
       species: {levels: [Adelie, Chinstrap, Gentoo]}
       bill_length_mm: {label: Bill length (mm)}

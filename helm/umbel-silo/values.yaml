@@ -104,8 +104,9 @@ site: {}
   #   notes.
   # datasets.NAME.table.allowTrees: Whether jobs may train boosted trees, whose sums often reveal single rows to the
   #   hub. Default: false
-  # datasets.NAME.table.allowRoundedResults: Whether analyses may round their results, in place of the checks between
-  #   their steps.
+  # datasets.NAME.table.allowRoundedResults: Whether analyses may have rounded results. Default: true.
+  # datasets.NAME.table.allowExactResults: Whether analyses may have `results: Exact`, which only hides small counts.
+  #   Readers can often compute one patient's values from such results. Default: false.
   # datasets.NAME.table.person: The file's column that identifies a person, if one can have several rows. Analyses
   #   then count persons, and must have rounded results. A preparation's scaling and class counts count persons too.
   #   Default: each row counts as a person.

@@ -70,7 +70,6 @@ MOVED = {
     "umbel.analytics.describe.step": "umbel.analytics.exact.describe",
     "umbel.analytics.earlier.prediction": "umbel.analytics.models.prediction",
     "umbel.analytics.earlier_results.prediction": "umbel.analytics.models.prediction",
-    "umbel.analytics.models.overlap": "umbel.analytics.exact.joint_cuts",
     "umbel.analytics.thresholds": "umbel.manifest.thresholds",
     "umbel.client.usercode.breakpoints": "umbel.client.environment.breakpoints",
     "umbel.common.lifeline": "umbel.common.processes.lifeline",

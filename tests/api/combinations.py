@@ -46,7 +46,7 @@ COLUMNS = {
 
 
 def step(kind: str, **settings: Any) -> dict[str, Any]:
-    return {"analysis": {"columns": COLUMNS, "steps": [{"describe": {}}, {kind: settings}]}}
+    return {"analysis": {"results": "Exact", "columns": COLUMNS, "steps": [{"describe": {}}, {kind: settings}]}}
 
 
 def rounded(kind: str, **settings: Any) -> dict[str, Any]:
@@ -250,7 +250,13 @@ AT_APPLY: list[dict[str, Any]] = [
     step("trees", target="y", features=["age", "y"]),
     {"analysis": {**ANALYSIS, "rulesApplyTo": "Sum"}},
     {"analysis": {**ANALYSIS, "minSiloRows": 10}},
-    {"analysis": {"columns": {"y": {}, "ill": {"from": "y", "above": 0}}, "steps": [{"trees": {"target": "ill"}}]}},
+    {
+        "analysis": {
+            "results": "Exact",
+            "columns": {"y": {}, "ill": {"from": "y", "above": 0}},
+            "steps": [{"trees": {"target": "ill"}}],
+        }
+    },
 ]
 
 # The CRD leaves these out. Most depend on a formula, a filter, the levels of a column, or the size of settings as JSON.

@@ -65,9 +65,12 @@ class Trial:
     result: dict
 
 
-def result_of(name: str, folder: Path, without: tuple[str, ...] = (), **privacy: int) -> dict:
+def result_of(
+    name: str, folder: Path, without: tuple[str, ...] = (), results: str | None = None, **privacy: int
+) -> dict:
     job = yaml.safe_load((FOLDER / f"{name}.yaml").read_text("utf-8"))
     job["spec"].setdefault("privacy", {}).update(privacy)
+    job["spec"]["analysis"]["results"] = results
     for field in without:
         del job["spec"]["analysis"][field]
     (folder / "job.yaml").write_text(yaml.safe_dump(job, sort_keys=False), "utf-8")
@@ -83,7 +86,7 @@ def result_of(name: str, folder: Path, without: tuple[str, ...] = (), **privacy:
 def trial(request, tmp_path_factory) -> Trial:
     """Has exact results, which can be compared in all digits."""
     (pooled, least), folder = request.param, tmp_path_factory.mktemp("trial")
-    return Trial(pooled(), result_of(pooled.__name__, folder, ("results",), minExamples=least))
+    return Trial(pooled(), result_of(pooled.__name__, folder, results="Exact", minExamples=least))
 
 
 def assert_coefficients(model: dict, estimates: pd.Series, errors: pd.Series) -> None:
@@ -155,7 +158,7 @@ def test_the_curves(trial: Trial) -> None:
 
 
 def test_the_defaults_say_that_they_lose_nine_centers(tmp_path: Path) -> None:
-    result = result_of("cgd", tmp_path, ("results", "rulesApplyTo", "minSiloRows"))
+    result = result_of("cgd", tmp_path, ("rulesApplyTo", "minSiloRows"), "Exact")
     assert (result["steps"][0]["silos"], result["steps"][0]["rows"]) == (4, 77)
     assert "leaves out 9 silos with at most 90 rows." in page("trial", result)
 

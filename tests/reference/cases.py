@@ -249,7 +249,7 @@ class Case:
         if self.prepare:
             spec["prepare"] = {"fromModel": True} if self.continued else PREPARATIONS[self.prepare]
         if self.prepare == "analysis" and not self.continued:
-            spec["analysis"] = {"columns": {"age": {}}, "steps": [{"describe": {}}]}
+            spec["analysis"] = {"columns": {"age": {}}, "steps": [{"describe": {}}], "results": "Exact"}
         if self.by_silo:
             spec["results"] = {"bySilo": True}
         return spec

@@ -135,7 +135,8 @@ class Deployment:
 
     def ask(self) -> str:
         spec = preparation.program_job(self.job).spec
-        same = (spec.seed, spec.analysis_json(), {}, spec.privacy.min_examples, spec.privacy.min_cohort)
+        table = {"allowExactResults": True}
+        same = (spec.seed, spec.analysis_json(), table, spec.privacy.min_examples, spec.privacy.min_cohort)
         silos = [
             QuestionContext(it.name, self.datasets[it.name], spec.settings().of(it.name), *same) for it in spec.silos
         ]

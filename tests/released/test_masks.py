@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from analyses import penguins
 from process import harness
 
 from .masked_job import MEAN, SILOS, start
@@ -80,18 +78,3 @@ def test_an_old_client_is_refused_for_a_model_with_buffers(processes, old: Path,
 
 def test_a_new_client_refuses_an_old_server(processes, old: Path, tmp_path: Path) -> None:
     start(processes, tmp_path, {"server": old, "a": None}, "").wait_for("a", "--allow-old-encoding")
-
-
-def test_an_analysis_with_an_old_silo_and_a_step_that_fails(processes, old: Path, tmp_path: Path) -> None:
-    for name, (_, rows) in zip(SILOS, penguins().groupby("year"), strict=True):
-        rows.to_csv(tmp_path / f"{name}.csv", index=False)
-    steps = [{"glm": {"formula": "mass ~ 1", "family": family}} for family in ("Binomial", "Gaussian")]
-    program = {"app": {"client": "umbel.analytics:app", "program": "umbel.analytics:program"}}
-    program["analysis"] = {"columns": {"mass": {"from": "body_mass_g"}}, "steps": steps}
-    federation = start(processes, tmp_path, dict.fromkeys(("server", *SILOS)) | {"a": old}, "bc", **program)
-    federation.wait_for("a", "the job has ended: Complete")
-    assert federation.status()["message"].startswith("1 of 2 steps failed (step 1)")
-    failed, model = json.loads(next((tmp_path / "server").rglob("result.json")).read_text())["steps"]
-    assert "InvalidResponse" in failed["failed"]
-    assert model["unchecked"]
-    assert model["coefficients"][0]["estimate"] == pytest.approx(penguins().body_mass_g.mean())

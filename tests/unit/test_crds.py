@@ -77,6 +77,7 @@ def in_words(node: Mapping[str, Any]) -> dict[str, Any]:
 
 EXPECTED = dict(as_crd({"$ref": "#/$defs/Spec", "description": "What the job is to do."}, "spec"))
 STAY_UNSET = {"spec.preflight", "spec.rounds.total", "spec.rounds.timeoutSeconds", "spec.metrics[].mean"}
+STAY_UNSET |= {"spec.analysis.results"}
 SPEC = dict(crd_nodes(schema("federatedjobs")["properties"]["spec"], "spec"))
 
 

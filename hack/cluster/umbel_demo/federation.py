@@ -52,7 +52,7 @@ def site_file(registry: Registry, silo: str, table: str) -> Object:
     allowed = [f"{registry.prefix}/*", *([f"{registry.release}/umbel-analysis@*"] if registry.release else [])]
     policy = {"approval": "Auto", "images": allowed, "namespaces": [JOBS]}
     anything = {"clients": ["*"], "scripts": ["*"], "jobs": ["*"]}
-    offer = {"columns": table.partition("\n")[0].split(","), "allowRoundedResults": True}
+    offer = {"columns": table.partition("\n")[0].split(",")}
     dataset = {"volumeClaim": "tables", "subPath": TABLE, "table": offer}
     return {
         "silo": silo,

@@ -7,15 +7,14 @@ asks questions; `app` runs in each silo and answers them with sums over its rows
 A question names a step only by its index. The silo takes the columns, the filter and the formula from the analysis that
 it has approved, so the server cannot ask about anything else.
 
-Each step has its own outcome. It is published only after it has passed the disclosure checks, both by itself and
-together with the earlier steps (see `umbel.analytics.exact`), or else rounded (see `umbel.analytics.rounded`).
+Each step has its own outcome, which is rounded (see `umbel.analytics.rounded`) or has its small cells hidden (see
+`umbel.analytics.exact`).
 A step that fails leaves a message and no numbers, and the other steps go on. The results are saved after each step,
 so a restarted server continues with the first unfinished one.
 """
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Any, assert_never
 
 from umbel.analytics.basis import BasisQuestions
@@ -23,24 +22,16 @@ from umbel.analytics.by_silo import BySiloQuestions, add_estimates_by_silo
 from umbel.analytics.describe.questions import DescribeQuestions
 from umbel.analytics.earlier_results.receiving import ResultQuestions
 from umbel.analytics.earlier_results.sending import attach_results, required_results
-from umbel.analytics.exact.checking import checking
-from umbel.analytics.exact.derived import check_derived, check_deviations
-from umbel.analytics.exact.describe import TABLES, describe
-from umbel.analytics.exact.models import CUTS, glm, survival
+from umbel.analytics.exact.describe import describe
+from umbel.analytics.exact.models import glm, survival
 from umbel.analytics.exact.moments import suppress_moments
-from umbel.analytics.exact.overlap_questions import OverlapQuestions
-from umbel.analytics.exact.questions import DisclosureQuestions
-from umbel.analytics.exact.rare_parts import PartQuestions, check_parts
-from umbel.analytics.exact.reuse import check_reuse
 from umbel.analytics.exact.row_counts import blur_rows
-from umbel.analytics.exact.row_weights import UnionQuestions
-from umbel.analytics.exact.steps import check_together
 from umbel.analytics.exact.term_tables import TermTableQuestions
-from umbel.analytics.exact.union import check_union, withhold_parts
 from umbel.analytics.leverage.questions import LeverageQuestions
 from umbel.analytics.models.fit import FitQuestions
 from umbel.analytics.models.glm_questions import GlmQuestions
 from umbel.analytics.models.prediction import FITTED
+from umbel.analytics.models.survival_questions import SurvivalQuestions
 from umbel.analytics.rounded import curves as rounded_curves
 from umbel.analytics.rounded import describe as rounded_describe
 from umbel.analytics.rounded import models as rounded_models
@@ -58,18 +49,15 @@ class Questions(
     BasisQuestions,
     BySiloQuestions,
     DescribeQuestions,
-    DisclosureQuestions,
     FitQuestions,
     GlmQuestions,
     LeverageQuestions,
-    OverlapQuestions,
-    PartQuestions,
     ResultQuestions,
     RoundedDescribeQuestions,
     RoundedQuestions,
+    SurvivalQuestions,
     TermTableQuestions,
     TreeQuestions,
-    UnionQuestions,
     WeightQuestions,
 ):
     """The app of an analysis: all questions that a silo can be asked."""
@@ -90,16 +78,14 @@ def program(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
     errors: list[ProgramError] = []
     for index, step in list(enumerate(analysis.steps))[len(done) :]:
         ctx.progress(f"step {index + 1} of {len(analysis.steps)}: {step.kind}")
-        published = _published_state(ctx)
         informed_silos = attach_results(silos, analysis, done)
         try:
-            result = required_results(analysis, done) | _run_step(informed_silos, ctx, analysis, done)
-            published = _published_state(ctx)
+            result = required_results(analysis, done) | _run_step(informed_silos, ctx, analysis, index)
         except ProgramError as error:
             result = {"failed": f"step {index + 1} ({step.kind}): {error}"}
             errors.append(error if isinstance(error, SilosRefused) else ProgramError(result["failed"]))
         done = [*done, {"step": step.kind, "title": step.settings.title, "where": step.settings.where} | result]
-        ctx.save({"steps": done, **published})
+        ctx.save({"steps": done})
     failures = [outcome["failed"] for outcome in done if "failed" in outcome]
     if len(failures) == len(done):
         # After a restart, only the messages of the earlier failures are left.
@@ -114,7 +100,6 @@ def program(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
     else:
         blur_rows([outcome for outcome in done if "failed" not in outcome], ctx.min_examples)
         suppress_moments(attach_results(silos, analysis, done), analysis, done, ctx.min_examples)
-        withhold_parts(attach_results(silos, analysis, done), analysis, done, ctx.min_examples)
     if ctx.named_silos:
         add_estimates_by_silo(attach_results(silos, analysis, done), ctx.named_silos, done)
     # The exact coefficients were kept only for the predictions of later steps.
@@ -122,41 +107,17 @@ def program(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
     return about | {"steps": steps}
 
 
-def _published_state(ctx: ProgramContext) -> dict[str, Any]:
-    """Returns the part of the state that later steps are checked against. A failed step adds nothing to it."""
-    return {key: ctx.state[key] for key in (TABLES, CUTS) if key in ctx.state}
-
-
-def _run_step(silos: Silos, ctx: ProgramContext, analysis: Analysis, done: list[dict[str, Any]]) -> dict[str, Any]:
-    """Returns the checked result of the step after those that are ``done``."""
-    index = len(done)
-    check = partial(_check_exact_result, silos, ctx, analysis, done)
+def _run_step(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int) -> dict[str, Any]:
     step = analysis.steps[index].settings
     rounded = is_rounded(ctx)
     match step:
         case Describe():
-            result = (rounded_describe.describe if rounded else describe)(silos, ctx, analysis, index, step)
+            return (rounded_describe.describe if rounded else describe)(silos, ctx, analysis, index, step)
         case Glm():
-            result = (rounded_models.glm if rounded else glm)(silos, ctx, analysis, index, step)
+            return (rounded_models.glm if rounded else glm)(silos, ctx, analysis, index, step)
         case Survival():
-            result = (rounded_curves.survival if rounded else survival)(silos, ctx, analysis, index, step)
+            return (rounded_curves.survival if rounded else survival)(silos, ctx, analysis, index, step)
         case Trees():
-            return boost(silos, ctx, analysis, index=index, step=step, check=check)
+            return boost(silos, ctx, analysis, index, step)
         case _:
             assert_never(step)
-    if not rounded:
-        check(result)
-    return result
-
-
-def _check_exact_result(
-    silos: Silos, ctx: ProgramContext, analysis: Analysis, done: list[dict[str, Any]], result: dict[str, Any]
-) -> None:
-    with checking(result):
-        check_together(silos, analysis, [*done, result], ctx.min_examples)
-        check_derived(silos, analysis, [*done, result], ctx.min_examples)
-        check_parts(silos, analysis, len(done), result, ctx.min_examples)
-    check_reuse(silos, analysis, [*done, result], ctx.min_examples)
-    with checking(result):  # apart, so that a silo which lacks these questions still gets the other checks
-        check_deviations(silos, analysis, [*done, result], ctx.min_examples)
-        check_union(silos, analysis, [*done, result], ctx.min_examples)

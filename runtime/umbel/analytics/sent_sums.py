@@ -75,9 +75,9 @@ KINDS = (
         lambda step: isinstance(step, Trees),
     ),
     SumKind(
-        "Counts and products across columns and steps, with which the hub checks that no result singles out a row.",
-        "(cell|derived|square|set|union|term)_.*|(joint|part)_counts",
-        lambda step: True,
+        "Cross tables of a model's terms, with which the hub checks that its covariance matrix has no small cell.",
+        "term_.*",
+        lambda step: isinstance(step, Glm | Survival) and step.covariance,
         results="Exact",
     ),
     SumKind(
@@ -94,6 +94,6 @@ def list_sent_sums(analysis: Analysis, *, by_silo: bool) -> dict[SumKind, list[i
     sent = {}
     for kind in KINDS:
         numbers = [number for number, step in enumerate(analysis.steps, 1) if kind.is_sent_for(step.settings)]
-        if numbers and kind.results in (None, analysis.precision or "Exact") and (by_silo or not kind.by_silo):
+        if numbers and kind.results in (None, analysis.precision) and (by_silo or not kind.by_silo):
             sent[kind] = numbers
     return sent

@@ -10,18 +10,25 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from pydantic.alias_generators import to_snake
 
 from umbel.manifest import strategies
 from umbel.manifest.fields.job import DEFAULTS_RELEASE, FederatedJob
-from umbel.manifest.fields.scalars import Part
+from umbel.manifest.fields.scalars import Part, PartWithUnset
 
 P = TypeVar("P", bound=Part)
 
 FIRST_DEFAULTS = ""  # the record of a job that began before 0.5, when none was kept
 DEFAULTS_OF_0_10 = "0.5"  # the record of a job that began under 0.5 to 0.10
+
+
+class Unwritten(NamedTuple):
+    """An earlier default that a field only reads as. The field stays unset, so dumps and digests keep their bytes."""
+
+    value: Any
+
 
 # For each release that has changed defaults: the values before it, by their path below spec. A path leads through
 # every entry of a list, and ends at a section that is absent.
@@ -32,6 +39,7 @@ CHANGES: Mapping[str, Mapping[str, Any]] = {
         "preflight": False,
         "analysis.steps.glm.robust": False,
         "metrics.mean": True,
+        "analysis.precision": Unwritten("Exact"),  # the field `results`
     },
 }
 # The first defaults depend on the strategy. These are the parameters that differed, by built-in strategy.
@@ -115,6 +123,9 @@ def _filled(part: P, names: list[str], value: Any) -> P:
     """Returns ``part`` with ``value`` in each unset field to which ``names`` lead."""
     name, *rest = names
     present = getattr(part, name)
+    if not rest and isinstance(value, Unwritten):
+        assert isinstance(part, PartWithUnset)
+        return part.assuming(**{name: value.value})
     if not rest:
         return part if part.is_set(name) else part.model_copy(update={name: value})
     if present is None:

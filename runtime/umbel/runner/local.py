@@ -172,9 +172,8 @@ def _write_privacy_files(run: RunDirectory, job: FederatedJob, trials: Mapping[s
     terms = JobTerms.of(job)
     for silo in job.spec.silos:
         answers_questions = terms.program or terms.preparing_silos
-        approved = PrivacyFile(
-            terms, table=tables.of_dataset(run.facts.tables, silo.dataset) if answers_questions else {}
-        )
+        table = tables.of_dataset(run.facts.tables, silo.dataset, is_remote=silo.name in run.facts.remote)
+        approved = PrivacyFile(terms, table=table if answers_questions else {})
         if silo.name in trials:
             approved = approved.with_trials([trials[silo.name]])
         run.silo(silo.name).mkdir(parents=True, exist_ok=True, mode=0o700)

@@ -96,6 +96,10 @@ def write_for_silos(run: RunDirectory, job: FederatedJob) -> None:
             replace(run.silo(silo.name) / TABLE_FILE, yaml.safe_dump(run.facts.tables[silo.dataset]).encode())
 
 
-def of_dataset(tables: Tables, dataset: str) -> dict[str, Any]:
-    """Returns a dataset's table settings. All analyses are allowed by default, since a local user has all the rows."""
-    return {"allowTrees": True, "allowRoundedResults": True, **tables.get(dataset, {})}
+def of_dataset(tables: Tables, dataset: str, *, is_remote: bool = False) -> dict[str, Any]:
+    """Returns a dataset's table settings. All analyses are allowed by default, since a local user has all the rows.
+
+    A silo on another machine allows exact results only if its settings say so.
+    """
+    exact = {} if is_remote else {"allowExactResults": True}
+    return {"allowTrees": True, "allowRoundedResults": True, **exact, **tables.get(dataset, {})}

@@ -120,7 +120,12 @@ class TableSettings(BaseModel):
         False, description="Whether jobs may train boosted trees, whose sums often reveal single rows to the hub."
     )
     allow_rounded_results: bool | None = Field(
-        None, description="Whether analyses may round their results, in place of the checks between their steps."
+        None, description="Whether analyses may have rounded results. Default: true."
+    )
+    allow_exact_results: bool | None = Field(
+        None,
+        description="Whether analyses may have `results: Exact`, which only hides small counts. Readers can often "
+        "compute one patient's values from such results. Default: false.",
     )
     person: str | None = Field(
         None,
@@ -201,9 +206,13 @@ class TableSettings(BaseModel):
     ) -> dict[str, Any]:
         """Returns the settings as JSON, without those that do not bind this job: an older client would refuse them."""
         unused = set() if counts_persons(analysis, preparation) else {"person"}
-        if (analysis or {}).get("results") != "Rounded":
+        is_rounded = (analysis or {}).get("results") == "Rounded"
+        if not is_rounded:
             unused.add("allow_rounded_results")
-        return self.model_dump(mode="json", by_alias=True, exclude_defaults=True, exclude=unused)
+        if is_rounded or analysis is None or not self.allow_exact_results:
+            unused.add("allow_exact_results")
+        settings = self.model_dump(mode="json", by_alias=True, exclude_defaults=True, exclude=unused)
+        return {"allowRoundedResults": True} | settings if is_rounded else settings  # a client of 0.10 has no default
 
     @property
     def facts(self) -> dict[str, str]:
@@ -277,7 +286,9 @@ class TableSettings(BaseModel):
         if analysis.get("results") != "Rounded":
             if self.person:
                 fault = "this silo counts persons, which only rounded results do; set spec.analysis.results: Rounded"
-        elif not self.allow_rounded_results:
+            elif not self.allow_exact_results:
+                fault = "this silo does not allow exact results; its administrator can set `allowExactResults: true`"
+        elif self.allow_rounded_results is False:
             fault = "this silo does not allow rounded results; its administrator can set `allowRoundedResults: true`"
         elif self.person and analysis.get("rulesApplyTo") == "Sum":
             fault = "this silo counts persons, which rulesApplyTo: Sum does not support; remove that field"

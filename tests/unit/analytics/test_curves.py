@@ -132,7 +132,7 @@ def test_the_default_times_end_with_the_last_day_of_a_fixed_follow_up(tmp_path, 
 def test_times_may_begin_with_0(tmp_path, at_once):
     table = lung()
     table.loc[table.index[table.sex == 1][:at_once], ["time", "status"]] = 0, 1
-    steps = step(resolution=1, times=[0, 365]), step(resolution=1, by=None)
+    steps = step(resolution=1, times=[0, 365]), step(resolution=1, times=[0, 365], by=None)
     for result, rows in zip(analyse(tmp_path, table, LUNG, *steps)["steps"], (138, 228), strict=True):
         first = result["curves"][0]["times"][0]
         expected = (None, None) if at_once == 3 else (pytest.approx(1 - at_once / rows), rows - at_once)

@@ -1,4 +1,4 @@
-"""Derived columns and filters, against pandas, statsmodels and lifelines, and what they must not reveal."""
+"""Derived columns and filters, against pandas, statsmodels and lifelines."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ from analyses import analyse, contexts
 from lifelines import CoxPHFitter
 
 from umbel import analytics
-from umbel.analytics.exact.derived import PublishedSum, _refusal
 from umbel.core.questions.in_process import run_in_process
 from umbel.sdk.questions import ProgramError
 from umbel.tables.errors import TableError
@@ -207,57 +206,9 @@ def test_bad_values_name_the_column_and_stay_in_the_silo(tmp_path, cells, column
 
 
 def test_a_computed_column_needs_its_inputs_on_offer():
-    site = TableSettings(columns=["weight", "bmi"])
+    site = TableSettings(columns=["weight", "bmi"], allow_exact_results=True)
     assert site.refusal({"columns": {"weight": {}, "double": {"compute": "2 * weight"}}}) is None
     assert "does not offer hiv" in site.refusal({"columns": {"hiv": {}, "bmi": {"compute": "hiv"}}})
-
-
-def describing(*names, **fields):
-    return {"describe": {"columns": list(names), **fields}}
-
-
-LEAKS = {
-    "a masked row": ({"x": {"compute": "cost * (id != 7)"}}, [describing("cost", "x")]),
-    "in two steps": ({"x": {"compute": "3 * if(id < 4, 0, cost) + 1e6"}}, [describing("cost"), describing("x")]),
-    "in one group": ({"x": {"compute": "cost * (id != 7)"}}, [describing("cost", "x", by="assigned")]),
-    "a copy and a filter": ({"x": {"compute": "cost + 5"}}, [describing("cost"), describing("x", where="id != 7")]),
-    "missing values": ({"x": {"compute": "weight + 5 + 0 * height"}}, [describing("weight", "x")]),
-    "a sum of columns": ({"x": {"compute": "cost * (id > 2) + id"}}, [describing("id", "cost", "x")]),
-    "two cuts": (
-        {"x": {"from": "id", "cuts": [300]}, "y": {"from": "ID", "cuts": [303]}},
-        [describing("x"), describing("y")],
-    ),
-    "opposite cuts": (
-        {"x": {"from": "id", "cuts": [300]}, "y": {"compute": "-id", "cuts": [-302]}},
-        [describing("x", "y")],
-    ),
-    "two models": (
-        {"x": {"compute": "cost * (id != 7)"}},
-        [{"glm": {"formula": f"{name} ~ height"}} for name in ("cost", "x")],
-    ),
-    "a model and a mean": (
-        {"x": {"compute": "cost * (id != 7)"}},
-        [describing("cost"), {"glm": {"formula": "x ~ assigned"}}],
-    ),
-    "two curves": (
-        {"x": {"compute": "death is not missing and id > 9"}},
-        [{"survival": {"time": "days", "event": name}} for name in ("died", "x")],
-    ),
-}
-
-
-@pytest.mark.parametrize("leak", LEAKS)
-def test_derived_columns_do_not_reveal_a_few_rows(tmp_path, leak):
-    columns, steps = LEAKS[leak]
-    *earlier, last = analyse(tmp_path, patients(), STUDY | columns, describing("stage"), *steps)["steps"]
-    assert [step for step in earlier if "failed" in step] == []
-    assert "together reveal fewer than 11 rows" in last["failed"]
-    assert last.keys() == {"step", "title", "where", "failed"}
-
-
-def test_a_mean_that_one_row_dominates_is_refused(tmp_path):
-    with pytest.raises(ProgramError, match="one row dominates the computed column x"):
-        analyse(tmp_path, patients(), RAW | {"x": {"compute": "cost + 1e7 * cost * (id == 7)"}}, describing("x"))
 
 
 @pytest.mark.parametrize(("seed", "rows"), [(1, 150), (2, 150), (3, 300), (4, 5000)])
@@ -266,9 +217,3 @@ def test_an_ordinary_table_of_related_columns_is_published(tmp_path, seed, rows)
     steps = {"describe": {"by": "assigned"}}, {"survival": {"time": "days", "event": "died", "by": "group"}}
     result = analyse(tmp_path, patients(seed, rows), columns, *steps)
     assert [step["failed"] for step in result["steps"] if "failed" in step] == []
-
-
-def test_a_refusal_about_one_column_names_the_steps():
-    sums = [PublishedSum(step, "died", 0) for step in (4, 1)]
-    assert "in step 2 and step 5, the counts of died" in str(_refusal("counts", sums, 11))
-    assert "remove died" in str(_refusal("counts", sums[:1], 11))

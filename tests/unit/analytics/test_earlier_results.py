@@ -12,7 +12,7 @@ import pytest
 import statsmodels.api as sm
 import statsmodels.formula.api as smf
 import yaml
-from analyses import COHORT, analyse, cohort, contexts
+from analyses import COHORT, analyse, cohort, contexts, rounded
 from lifelines import CoxPHFitter
 
 import umbel
@@ -53,7 +53,7 @@ def test_imputation_and_propensity_weights_under_secure_aggregation(tmp_path):
     table = incomplete()
     data = {silo.silo: silo.dataset.path for silo in contexts(tmp_path, table, WEIGHTED, STUDY)}
     spec = {
-        "analysis": {"columns": WEIGHTED, "steps": STUDY},
+        "analysis": {"columns": WEIGHTED, "steps": STUDY, "results": "Exact"},
         "privacy": {"secureAggregation": "Everyone"},
         "silos": [{"name": name, "dataset": name} for name in data],
     }
@@ -77,9 +77,7 @@ def test_imputation_and_propensity_weights_under_secure_aggregation(tmp_path):
 def test_the_manuals_steps_run(tmp_path):
     manual = (Path(__file__).parents[3] / "docs/analyze/propensity.md").read_text("utf-8")
     study = yaml.safe_load(re.findall(r"```yaml\n(.*?)```", manual, re.DOTALL)[-1])
-    consent = {"allowRoundedResults": True}
-    asked, settings = study["steps"], {"results": study["results"]}
-    steps = analyse(tmp_path, incomplete(), study["columns"], *asked, settings=settings, table=consent)["steps"]
+    steps = rounded(tmp_path, incomplete(), study["columns"], *study["steps"])["steps"]
     assert [step.get("failed") for step in steps] == [None] * 5
 
 
@@ -137,7 +135,6 @@ def test_default_columns_leave_out_those_that_need_results_and_a_filter_can_use_
         (cohort(), "age < 0", "it needs mean(baseline, age), but step 1 failed"),
         (cohort().assign(age=[99] + [50] * 599), None, "which step 1 does not publish"),
         (cohort().assign(age=50), None, "refused describe_counts: NotComputable (z: a division by zero)"),
-        (incomplete(3), None, "the suppressed number of missing values of age"),
     ],
 )
 def test_only_the_step_that_cannot_use_a_result_fails(tmp_path, table, where, message):
@@ -150,17 +147,6 @@ def test_only_the_step_that_cannot_use_a_result_fails(tmp_path, table, where, me
 def test_a_few_imputed_values_can_be_used_in_models(tmp_path):
     steps = analyse(tmp_path, incomplete(3), WEIGHTED, *STUDY)["steps"]
     assert [step.get("failed") for step in steps] == [None] * 5
-    assert steps[1]["covariance"] is None
-
-
-def test_predictions_do_not_give_the_response_of_a_dropped_row(tmp_path):
-    table, columns = incomplete(1), COHORT | {"p": {"compute": "predict(model)"}}
-    steps = [{"glm": {"name": "model", "formula": "cost ~ age"}}]
-    steps += [{"describe": {"columns": [name]}} for name in ("p", "cost")]
-    shown = analyse(tmp_path, table, columns, *steps, min_examples=1)["steps"]
-    predicted, observed = (step["columns"][0]["all"]["mean"] for step in shown[1:])
-    assert 600 * observed - 599 * predicted == pytest.approx(table.cost[0])
-    assert "the cost of fewer than 11 rows" in analyse(tmp_path, table, columns, *steps)["steps"][2]["failed"]
 
 
 def test_a_silo_takes_one_value_for_each_approved_result(tmp_path):

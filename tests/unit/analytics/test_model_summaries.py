@@ -214,23 +214,8 @@ def test_a_covariance_matrix_that_has_a_small_cell_is_suppressed(tmp_path, stage
         assert products(shown).loc["stage[T.III]", "treated"] == pytest.approx(3)
 
 
-def test_a_covariance_matrix_does_not_give_the_row_that_only_a_description_has(tmp_path):
-    table, steps = cohort(), (LINEAR, {"describe": {"columns": ["age"]}})
-    table.loc[:29, "age"], table.loc[30, "cost"] = None, None
-    model, described = analyse(tmp_path, table, COHORT, *steps, min_examples=1)["steps"]
-    ages = described["columns"][0]["all"]
-    assert ages["mean"] * ages["count"] - products(model).age.Intercept == pytest.approx(table.age[30])
-    model = analyse(tmp_path, table, COHORT, *steps)["steps"][0]
-    assert (model["rows"], model["covariance"]) == (569, None)
-    assert model["rSquared"] > 0
-
-
-@pytest.mark.parametrize("missing", [0, 30])
-def test_the_fit_gives_neither_the_rows_nor_the_response_of_a_dropped_one(tmp_path, missing):
+def test_the_fit_does_not_give_the_number_of_a_few_dropped_rows(tmp_path):
     table = cohort()
-    table.loc[table.index < missing, "cost"], table.loc[30, "age"] = None, None
-    adjusted = {"glm": LINEAR["glm"] | {"adjustForSilo": True}}
-    _, plain, model = analyse(tmp_path, table, COHORT, {"describe": {"columns": ["cost"]}}, LINEAR, adjusted)["steps"]
-    assert "age is not missing" in plain["failed"]
-    assert (model["rSquared"], model["covariance"]) == (None, None)
-    assert (model["aic"] is None) == (model["logLikelihood"] is None) == (model["rows"] is None) == (not missing)
+    table.loc[30, "age"] = None
+    _, model = analyse(tmp_path, table, COHORT, {"describe": {"columns": ["cost"]}}, LINEAR)["steps"]
+    assert [model[key] for key in ("rows", "rSquared", "covariance", "aic", "logLikelihood")] == [None] * 5

@@ -26,7 +26,7 @@ def test_a_silo_sits_out_the_steps_that_use_the_column(tmp_path, results):
         {"glm": {"formula": "visits ~ cost"}},
         {"survival": {"time": "days", "event": "died", "formula": "age"}},
     ]
-    offer = {"columns": [*COHORT], "allowRoundedResults": True}
+    offer = {"columns": [*COHORT], "allowExactResults": True}
     *silos, last = contexts(tmp_path, table, columns, steps, {"results": results}, table=offer)
     pd.read_csv(last.dataset.path).drop(columns="cost").to_csv(last.dataset.path, index=False)
     silos.append(replace(last, table=offer | {"columns": [*COHORT.keys() - {"cost"}], "notCollected": ["cost"]}))
@@ -45,7 +45,7 @@ def lacking_and_small(folder, app=analytics.app, **terms):
     table = cohort().assign(silo=lambda it: (it.index % 4).where(it.index >= 5, 4))
     steps = [{"describe": {"columns": ["age"]}}, {"glm": {"formula": "visits ~ cost + age + stage"}}]
     first, *others = contexts(folder, table, COHORT, steps, **terms)
-    silos = [replace(first, table={"notCollected": ["cost"]}), *others]
+    silos = [replace(first, table={"allowExactResults": True, "notCollected": ["cost"]}), *others]
     return " ".join(text(run_in_process(analytics.program, app, silos).result).split())
 
 

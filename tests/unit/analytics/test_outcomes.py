@@ -7,8 +7,6 @@ import statsmodels.formula.api as smf
 from analyses import PENGUINS, analyse, contexts, penguins
 
 from umbel import analytics
-from umbel.analytics.describe.questions import DescribeQuestions
-from umbel.analytics.models.glm_questions import GlmQuestions
 from umbel.analytics.report import frames, page, text
 from umbel.core.questions.in_process import run_in_process
 from umbel.sdk.questions import SilosRefused
@@ -84,17 +82,6 @@ def test_the_rows_left_out_do_not_give_away_a_few_dropped_ones(tmp_path) -> None
     assert model["dropped"] is None
     assert model["leftOut"] is None
     assert model["leftOutAtLeast"] == 11
-
-
-def test_a_result_says_that_silos_without_the_questions_could_not_check_it(tmp_path) -> None:
-    class Older(DescribeQuestions, GlmQuestions):
-        """Has the questions that these steps had in Umbel 0.2."""
-
-    result = run_in_process(analytics.program, Older(), contexts(tmp_path, penguins(), PENGUINS, [GOOD])).result
-    expected = analyse(tmp_path, penguins(), PENGUINS, GOOD)["steps"][0]
-    del expected["rSquared"]  # takes a further question
-    assert result["steps"][0] == expected | {"unchecked": True}
-    assert "Not checked for rows that it sets apart" in said(result)
 
 
 def test_the_report_does_not_claim_that_no_number_is_one_silos(tmp_path) -> None:

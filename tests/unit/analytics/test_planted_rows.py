@@ -27,17 +27,6 @@ PLANTS = {
     "a sum of two columns": ({"u": "3 * x - v + few"}, [{"glm": {"formula": "y ~ x + u + v + a"}}]),
     "a square": ({"u": "where(few, 0, where(x > 0, 1, -1))"}, [{"glm": {"formula": "y ~ u + I(u^2)"}}]),
     "no intercept": ({"u": "1 - few"}, [{"glm": {"formula": "y ~ u - 1"}}]),
-    "a filter": ({"u": "x + 100 * few"}, [{"describe": {"columns": ["y"], "where": "u < 50"}}]),
-    "a missing group": ({"b": "where(few, None, b)"}, [{"describe": {"columns": ["y"], "by": "b"}}]),
-    "a model's missing level": ({"b": "where(few, None, b)"}, [{"glm": {"formula": "y ~ b"}}]),
-    "three steps": (
-        {"u": "where(few, 0, where(x > 0, 1, -1))"},
-        [{"describe": {"columns": ["y"], "where": "u > 0"}}, {"glm": {"formula": "y ~ 1", "where": "u < 0"}}],
-    ),
-    "one model twice": (
-        {"u": "100 * few"},
-        [{"glm": {"formula": "y ~ x"}}, {"glm": {"formula": "y ~ x", "where": "u < 50"}}],
-    ),
 }
 
 
@@ -147,14 +136,6 @@ def test_a_cox_model_is_checked_too(tmp_path) -> None:
         analyse(tmp_path, rows, COLUMNS, {"survival": {"time": "y", "event": "v", "formula": "x + u"}})
 
 
-def test_curves_that_differ_by_a_few_rows(tmp_path) -> None:
-    rows, few = table_of(1, 2)
-    curve = {"time": "y", "event": "v"}
-    steps = {"survival": curve}, {"survival": curve | {"where": "u < 1"}}
-    _, second = analyse(tmp_path, rows.assign(u=1 * few, v=1 * (rows.v > 0)), COLUMNS, *steps)["steps"]
-    assert "differ from those of step 1 by fewer than 11" in second["failed"]
-
-
 @pytest.mark.parametrize(
     ("change", "shown"),
     [
@@ -178,7 +159,7 @@ def test_a_mean_that_is_a_small_count_is_suppressed(change: str, shown: list[str
         assert ("* Suppressed" in report) == (len(shown) < len(summaries))
 
 
-def test_cross_tables_of_several_steps_are_suppressed_as_those_of_one(tmp_path) -> None:
+def test_the_cross_tables_of_a_step_are_suppressed_together(tmp_path) -> None:
     """Each of the three tables is safe by itself, but two of them bound the cells of the third."""
     kinds = {"ppq": 3, "pqq": 40, "qpp": 30, "qqr": 20, "rpp": 30, "rpq": 20, "rqr": 40}
     rows = pd.DataFrame([[*it] for it, count in kinds.items() for _ in range(count)], columns=[*"abc"])
@@ -191,19 +172,4 @@ def test_cross_tables_of_several_steps_are_suppressed_as_those_of_one(tmp_path) 
         return [table for step in result["steps"] for table in step["crosstabs"]]
 
     together = tables(pairs)
-    assert tables(*([it] for it in pairs)) == together
     assert [tables([it])[0] for it in pairs] != together
-
-
-@pytest.mark.parametrize("term", ["b", "x"])
-def test_a_refusal_for_missing_values_has_a_filter_that_works(tmp_path, term) -> None:
-    rows, few = table_of(1, 3)
-    rows[term] = rows[term].mask(few)
-
-    def crude_model(**where):
-        steps = {"describe": {"by": "a", "columns": ["y", term], **where}}, {"glm": {"formula": f"y ~ {term}", **where}}
-        return analyse(tmp_path, rows, COLUMNS, *steps)["steps"][1]
-
-    condition = crude_model()["failed"].split('"')[1]
-    assert condition == f"{term} is not missing"
-    assert crude_model(where=condition)["rows"] == len(rows) - 3

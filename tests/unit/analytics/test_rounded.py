@@ -168,15 +168,14 @@ def test_a_curve_is_not_drawn_flat_where_it_is_unknown(tmp_path, run):
     assert all(of_line[0] != of_line[-1] for of_line in heights)
 
 
-def test_a_site_has_to_allow_rounded_results(tmp_path):
-    """An agent of an earlier release passes the manifest on, but never this setting."""
+def test_a_site_can_refuse_rounded_results(tmp_path):
     with pytest.raises(SilosRefused, match=r"RulesNotAllowed .*allowRoundedResults"):
-        rounded(tmp_path, cohort(), COHORT, {"describe": {}}, table={})
+        rounded(tmp_path, cohort(), COHORT, {"describe": {}}, table={"allowRoundedResults": False})
 
 
 def test_what_cannot_be_rounded_is_refused():
     steps = [{"trees": {"target": "died"}}, {"glm": {"formula": "cost ~ age", "covariance": True}}]
-    found = faults(Analysis.model_validate({"columns": COHORT, "steps": steps, "results": "Rounded"}))
+    found = faults(Analysis.model_validate({"columns": COHORT, "steps": steps}))
     assert [fault.field for fault in found] == ["spec.analysis.steps[0].trees", "spec.analysis.steps[1].glm.covariance"]
 
 

@@ -109,7 +109,7 @@ def test_a_curve_that_rests_on_one_weight_is_not_published(tmp_path):
 def test_what_is_not_weighted_is_refused():
     curves = {"time": "days", "event": "died", "weightedCurves": True}
     steps = [{"describe": {"weights": "w", "by": "stage", "tests": True}}, {"survival": curves}]
-    found = faults(Analysis.model_validate({"columns": COHORT, "steps": steps}))
+    found = faults(Analysis.model_validate({"columns": COHORT, "steps": steps, "results": "Exact"}))
     assert [fault.field.rpartition(".")[2] for fault in found] == ["weights", "tests", *["weightedCurves"] * 2]
 
 

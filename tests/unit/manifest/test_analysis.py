@@ -79,7 +79,7 @@ def glm(formula, **fields):
     ],
 )
 def test_a_step_gets_one_fault(step, message):
-    (fault,) = faults(Analysis.model_validate({"columns": COLUMNS, "steps": [step]}))
+    (fault,) = faults(Analysis.model_validate({"columns": COLUMNS, "steps": [step], "results": "Exact"}))
     assert message in str(fault)
 
 
@@ -135,7 +135,7 @@ def test_a_derived_column_gets_one_fault(column, message):
 def test_dates_and_the_relatives_of_a_target_are_no_defaults():
     columns = {"born": {"date": True}, "x": {}, "y": {}, "z": {"compute": "log(y)"}, "twice": {"compute": "2 * z"}}
     steps = [{"describe": {}}, {"trees": {"target": "z"}}, glm("x ~ born")]
-    analysis = Analysis.model_validate({"columns": columns, "steps": steps})
+    analysis = Analysis.model_validate({"columns": columns, "steps": steps, "results": "Exact"})
     assert analysis.described(analysis.steps[0].describe) == ("x", "y", "z", "twice")
     assert analysis.features(analysis.steps[1].trees) == ("x",)
     assert ["'born' is a date" in str(fault) for fault in faults(analysis)] == [True]

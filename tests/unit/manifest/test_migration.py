@@ -163,7 +163,10 @@ def test_a_manifest_cannot_ask_for_earlier_defaults() -> None:
             {"app": {"script": "a.py"}, "preflight": True, "metrics": [{"name": "recall"}]},
             ["rounds.total", "rounds.timeoutSeconds", "metrics[0].mean"],
         ),
-        ({"app": {}, "rounds": {"timeoutSeconds": 600}, "analysis": WEIGHTED}, ["analysis.steps[0].glm.robust"]),
+        (
+            {"app": {}, "rounds": {"timeoutSeconds": 600}, "analysis": WEIGHTED},
+            ["analysis.results", "analysis.steps[0].glm.robust"],
+        ),
     ],
 )
 def test_a_dry_run_names_the_unset_fields_whose_defaults_have_changed(spec: dict[str, Any], fields: list[str]) -> None:

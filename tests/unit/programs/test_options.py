@@ -16,7 +16,9 @@ from umbel.errors import CliError
 from umbel.job import parse
 from umbel.runner import tables
 
-JOB = umbel.Job(analysis={"columns": {"age": {}}, "steps": [{"describe": {}}]}, silos=["a", "b", "c"])
+JOB = umbel.Job(
+    analysis={"columns": {"age": {}}, "steps": [{"describe": {}}], "results": "Exact"}, silos=["a", "b", "c"]
+)
 
 
 @pytest.fixture
@@ -42,8 +44,14 @@ def test_settings_for_one_dataset_override_those_for_all(tmp_path: Path) -> None
     (tmp_path / "table.yaml").write_text("delimiter: ';'\nallowTrees: false")
     found = tables.from_options(JOB.manifest, [f"a={tmp_path}/table.yaml"], ["b=y, x", "x,y"])
     assert [tables.of_dataset(found, name) for name in "ab"] == [
-        {"names": ["x", "y"], "delimiter": ";", "allowTrees": False, "allowRoundedResults": True},
-        {"names": ["y", "x"], "allowTrees": True, "allowRoundedResults": True},
+        {
+            "names": ["x", "y"],
+            "delimiter": ";",
+            "allowTrees": False,
+            "allowRoundedResults": True,
+            "allowExactResults": True,
+        },
+        {"names": ["y", "x"], "allowTrees": True, "allowRoundedResults": True, "allowExactResults": True},
     ]
 
 

@@ -68,7 +68,7 @@ def test_a_vocabulary_has_the_candidates_of_most_lines(tmp_path: Path) -> None:
 
 def test_an_analysis_prepares_a_training(tmp_path: Path) -> None:
     tables(tmp_path)
-    analysis = {"columns": {"outcome": {"levels": ["well", "ill"], "other": True}, "time": {}}}
+    analysis = {"results": "Exact", "columns": {"outcome": {"levels": ["well", "ill"], "other": True}, "time": {}}}
     analysis["steps"] = [{"describe": {"columns": ["time"]}}]  # type: ignore[assignment]
     assert "120" in json.dumps(result_in(simulated(tmp_path, {"analysis": True}, analysis=analysis))["steps"])
 

@@ -149,7 +149,7 @@ def test_two_sheets_with_the_columns_need_a_choice(tmp_path):
 
 def test_a_column_that_is_not_on_offer_is_refused_under_any_name(tmp_path):
     assert refusal(tmp_path / "never opened", columns=["Age"]).public == "ColumnNotOffered (sex)"
-    settings = TableSettings(columns=["age"], local_names={"age": "Alter"})
+    settings = TableSettings(columns=["age"], local_names={"age": "Alter"}, allow_exact_results=True)
     assert settings.refusal({"columns": {"years": {"from": "age"}}}) is None
     assert "does not offer hiv; it offers age" in settings.refusal({"columns": {"age": {"from": "hiv"}}})
     assert "does not offer Alter" in settings.refusal({"columns": {"Alter": {}}})

@@ -153,8 +153,8 @@ def _disclosure_rules(terms: JobTerms) -> str:
             "find one person's values. The hub holds the exact sums."
         )
     return (
-        f"{hidden}, and a step is refused if it would reveal fewer rows. Other results are exact, so two jobs that "
-        "differ by one person give that person's values."
+        f"{hidden}. All other results are exact, so two steps or two jobs that differ by one person give that "
+        "person's values."
     )
 
 

@@ -56,10 +56,12 @@ async def rule_on(
         decision = within_time_limit(version, decide(version, site, answers), site.policy, first_started, now)
         return Ruling(version, decision, answers.get(version.name))
 
+    if record is not None:
+        await record.saved()  # which also reads the record, the first time
+        client = replace(client, predates_upgrade=entries.predates_upgrade(record.known(), request_of(client)))
     requested = await rule_on_version(client)
     if requested.decision.reason not in REFUSALS or record is None:
         return requested, requested
-    await record.saved()  # which also reads the record, the first time
     deadline = _last_allowed_deadline(client, record)
     if deadline is None or deadline >= client.deadline:
         return requested, requested

@@ -39,6 +39,7 @@ PRUNED = "pruned"
 PRUNE_FAILED = "prune-failed"
 UNKNOWN = "unknown"
 LONGEST_TERMS = 64_000  # characters; longer terms are recorded by their digest alone, so that an entry fits a Secret
+DEFAULTS = "defaults"  # in a decision: the release whose defaults the site file had. Agents before 0.11 wrote none.
 
 Subject = tuple[object, ...]
 
@@ -51,7 +52,12 @@ def subject_of(entry: Entry) -> Subject:
 
 
 def decided(
-    request: ApprovalRequest, decision: Decision, answer: ApprovalAnswer | None, site: SiteFile | None = None
+    request: ApprovalRequest,
+    decision: Decision,
+    answer: ApprovalAnswer | None,
+    site: SiteFile | None = None,
+    *,
+    predates_upgrade: bool = False,
 ) -> Entry:
     """Notes a decision about a job. The submitter is the hub's claim, which the silo cannot check.
 
@@ -70,7 +76,20 @@ def decided(
             entry |= {"declared_loss": privacy.declared_loss, "allow_old_encoding": privacy.allow_old_encoding}
     if site is not None and site.local_code:
         entry["local_code"] = list(site.local_code)
+    if not predates_upgrade:
+        entry[DEFAULTS] = "0.11"
     return entry if answer is None else {**entry, "answer": recorded_fields(answer)}
+
+
+def predates_upgrade(entries: Iterable[Entry], request: ApprovalRequest) -> bool:
+    """Whether an agent before 0.11 has decided this request, which then keeps the site file's earlier defaults.
+
+    The hub chooses uids, so all that these defaults judge has to be the same too.
+    """
+    same = {name: getattr(request, name) for name in ("name", "uid", "image", "client", "dataset", "privacy")}
+    same["terms_digest"] = hashlib.sha256(request.terms.encode()).hexdigest() if request.terms else None
+    decisions = (entry for entry in entries if entry["audit"] in (ALLOWED, REFUSED) and DEFAULTS not in entry)
+    return any(all(entry.get(name) == value for name, value in same.items()) for entry in decisions)
 
 
 def tried(client: FederatedClient, site: SiteFile, by: str, *, whole: bool, shared: bool = False) -> Entry:

@@ -52,7 +52,7 @@ def table(client: FederatedClient, site: SiteFile) -> dict[str, str]:
     if settings is None:
         return {}
     # These bind only analyses and programs, which get them with their terms.
-    analysis_fields = {"columns", "allow_trees", "allow_rounded_results", "person"}
+    analysis_fields = {"columns", "allow_trees", "allow_rounded_results", "allow_exact_results", "person"}
     return table_environment.encode(
         settings.model_dump(mode="json", by_alias=True, exclude_defaults=True, exclude=analysis_fields)
     )

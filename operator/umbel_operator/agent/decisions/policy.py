@@ -72,7 +72,8 @@ WORDS = {
     PRIVACY_TOO_WEAK: "the silo's policy requires stronger spec.privacy, or stricter thresholds in spec.analysis",
     INVALID_TERMS: "the agent does not understand the job's terms, or they contradict the rest of its request",
     PEERS_NOT_PINNED: "the job's silos do not match the keys pinned in the silo's policy",
-    ANALYSIS_NOT_ALLOWED: "the silo does not offer all of the analysis's columns, or does not allow its trees or rules",
+    ANALYSIS_NOT_ALLOWED: "the silo does not offer all of the analysis's columns, or does not allow its trees or rules"
+    " (a table's columns, allowTrees, allowExactResults, allowRoundedResults and person)",
     BY_SILO_NOT_ALLOWED: "the silo's policy does not allow results under its name (spec.results.bySilo)",
     BUDGET_SPENT: "the dataset's remaining privacy budget is too small for this job, or its ledger is not open",
     STATE_LOST: "the client's state is lost, including the record of what the client has sent; start a new job",
@@ -316,6 +317,8 @@ def _check_analysis(client: FederatedClient, site: SiteFile) -> Decision | None:
     if silo_minimum(terms) < required.min_silo_rows:
         return Decision(PRIVACY_TOO_WEAK, f"minSiloRows {silo_minimum(terms)}, at least {required.min_silo_rows}")
     table = site.datasets[client.dataset].table
+    if table is not None and table.allow_exact_results is None and client.predates_upgrade:
+        table = table.model_copy(update={"allow_exact_results": True})
     refusal = f"datasets.{client.dataset} has no table" if table is None else table.refusal(analysis)
     if refusal is None and not site.datasets[client.dataset].has_location:
         refusal = f"datasets.{client.dataset} has a table, but no data; {ADD_LOCATION}"

@@ -47,7 +47,11 @@ class Decider:
         if record is not None:
             await _note_ends(client, managed, record)
             if client.desired != "Finished":
-                record.note(entries.decided(request_of(ruling.client), ruling.decision, ruling.answer, self.site))
+                request = request_of(ruling.client)
+                is_earlier = ruling.client.predates_upgrade
+                record.note(
+                    entries.decided(request, ruling.decision, ruling.answer, self.site, predates_upgrade=is_earlier)
+                )
                 if managed.first_started is not None:
                     note_suspension(client, record)
             if not await record.saved() and _is_about_to_start(client, ruling.decision, managed):
@@ -68,7 +72,7 @@ class Decider:
             self.approvals.decided(client, requested.decision, requested.answer)
             raise unusable()
         decision, privacy = await grant(
-            self.privacy, client, site, decision=ruling.decision, managed=managed, record=record
+            self.privacy, requested.client, site, decision=ruling.decision, managed=managed, record=record
         )
         granted = replace(ruling, decision=decision)
         if requested is ruling:

@@ -73,6 +73,7 @@ class FederatedClient:
     waiting: str = ""  # what the job waits for: "Approval" or "Turn"
     keep_files: bool = False  # the job's spec.app.keepFiles
     wake: str | None = None  # the last pause that the hub has ended; None if the hub does not wake this client
+    predates_upgrade: bool = False  # the agent's own finding, and not the hub's; see `entries.predates_upgrade`
 
     def condition(self, type_: str) -> Mapping[str, Any]:
         return find(self.status.get("conditions"), type_)

@@ -88,7 +88,8 @@ def _status_of_known(name: str, known: KnownJob, site: SiteFile) -> tuple[str, s
     """Returns what `_status` does. For a job without a stored request, that is what the audit record says."""
     request = known.request
     if known.stored is not None:
-        return _status(request, site, known.stored.answers_for(request, site))
+        is_earlier = entries.predates_upgrade(known.recorded, request)
+        return _status(request, site, known.stored.answers_for(request, site), predates_upgrade=is_earlier)
     entry = last_decisions(known.recorded)[request.name]
     if request.fingerprint != entry["fingerprint"]:
         raise CliError(f"{name}: its terms were too long for the audit record; use --manifest")
@@ -101,7 +102,9 @@ def _status_of_known(name: str, known: KnownJob, site: SiteFile) -> tuple[str, s
     return status, entry["detail"] if entry["audit"] == entries.REFUSED else ""
 
 
-def _status(request: ApprovalRequest, site: SiteFile, answers: Answers | None) -> tuple[str, str]:
+def _status(
+    request: ApprovalRequest, site: SiteFile, answers: Answers | None, *, predates_upgrade: bool = False
+) -> tuple[str, str]:
     """Returns the job's status, and the rule that refuses the job, if any.
 
     Args:
@@ -109,7 +112,7 @@ def _status(request: ApprovalRequest, site: SiteFile, answers: Answers | None) -
     """
     if not request.image:  # the hub will choose one, so all other rules are checked
         site = allowing_any_image(site)
-    decision = decide(client_of(request, site.silo), site, answers or {})
+    decision = decide(replace(client_of(request, site.silo), predates_upgrade=predates_upgrade), site, answers or {})
     if decision.reason not in (ALLOWED, APPROVAL_PENDING, APPROVAL_OUTDATED, DENIED):
         return f"The site file refuses this job: {decision.message}.", decision.detail
     if answers is None:

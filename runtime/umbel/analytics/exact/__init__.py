@@ -1,20 +1,11 @@
-"""Disclosure control for exact results: rejects a step that would reveal a group of fewer than `minExamples` rows.
+"""The rules of ``results: Exact``: small cells are hidden, and all other numbers have full precision.
 
-Start with `describe`.
+Start with `describe`. It, `models` and `curves` are the steps.
 
-This package is frozen: fix bugs, but add no new cases. `describe`, `models` and `curves` are the steps.
+A count can also follow from other numbers of its step. `cross_tables` and `linked_tables` hide the cells that would
+give it, `outcome_check` refuses a model that would, and `term_tables` looks at a covariance matrix. `row_counts` and
+`moments` hide the numbers that would give a model's few dropped rows.
 
-Suppressing small counts (`umbel.analytics.suppression`) is not enough. A regression can fit one patient exactly, and
-two means over almost the same rows reveal the rows in which they differ. Neither shows in a count, and rules about
-how columns are coded can always be avoided by coding them differently.
-
-So these checks look at what a reader could compute. A mean or a regression publishes weighted sums of an outcome, and a
-reader can combine these sums freely. `umbel.analytics.leverage` finds out whether some combination covers only a few
-rows. `outcome_check` applies that to one fitted model, and `union` to everything that the steps of a job declare in
-`publications`. `steps` has the subset of checks that silos on earlier releases support. `derived` applies the check to
-columns with a common source. `questions` and `row_weights` are what the silos compute for these checks. `recodings`
-tells `union` which columns have the same values in another coding. `rare_parts` looks inside expressions.
-
-The guarantee covers what readers of a result can learn within one job. The server sees every sum before these checks,
-and different jobs are not compared. docs/reference/disclosure.md lists what remains possible.
+Nothing else is promised. Two exact results that differ by one patient reveal that patient, so each site has to allow
+them. docs/reference/disclosure.md lists what remains possible.
 """

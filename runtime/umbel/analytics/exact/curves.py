@@ -4,22 +4,17 @@ A published survival tells a reader how many events have happened so far, and a 
 were censored. So each published time cuts the events, or the censored rows, into an earlier and a later part. A time
 is published only if none of the parts between all cuts is small. The common times of the table under the figure are
 tried first, then the latest step of each curve, then steps that all curves can take together, and last all others.
-The cuts of a job's earlier curves count too: see `joint_cuts`.
 """
 
 from __future__ import annotations
 
-import math
-from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Sequence
 from itertools import product
 from typing import Any
 
 import numpy as np
 
-from umbel.analytics.exact.joint_cuts import JointCuts
 from umbel.analytics.models.curves import (
-    CENSORED,
     EVENT,
     MEDIAN,
     UNKNOWN,
@@ -34,96 +29,41 @@ from umbel.analytics.models.curves import (
 from umbel.analytics.rows import Floats
 from umbel.analytics.suppression import Counts, small, suppress_in_line
 
-# The running counts that one curve publishes, of censored rows and of events. Each list ends with the total.
-CurveCuts = list[list[int]]
-COMPARED_STEPS = 50  # the times that a step proposes, if its job has other curves of the same time and event
 
-
-@dataclass(frozen=True, slots=True)
-class OtherCurves:
-    """What a step must know about the job's other steps with the same time and event columns.
-
-    Attributes:
-        chosen: The ``times`` settings of all these steps.
-        published: The times of the earlier steps' estimates.
-        joint: Takes the times that this step may use, and returns the earlier steps' cuts if they share rows with it.
-        cuts: Protects curves of the same rows even if the silos are too old for ``joint``. The new curves' cuts are
-            appended.
-    """
-
-    chosen: Collection[float]
-    published: Collection[float]
-    joint: Callable[[Sequence[float]], JointCuts | None]
-    cuts: list[CurveCuts]
-
-
-def curves_of(
-    counts: Counts, grid: TimeGrid, times: Sequence[float] | None, least: int, others: OtherCurves | None = None
-) -> list[dict[str, Any]]:
+def curves_of(counts: Counts, grid: TimeGrid, times: Sequence[float] | None, least: int) -> list[dict[str, Any]]:
     """Returns each group's curve. A group whose size is suppressed has none, because its first point would show it."""
     hidden = suppress_in_line(counts.sum(axis=(1, 2)), least)
-    reserved = grid.moments(others.chosen) if others else []
-    inherited = reserved if others and sum(at % grid.stride == 0 for at in reserved) == len(others.chosen) else []
-    chosen = [round(time / grid.unit) for time in times] if times else inherited
+    chosen = [round(time / grid.unit) for time in times or ()]
     ends = [] if chosen else end_of_follow_up(counts[~hidden], grid, least)
     moments = chosen or ending_with(ends, default_moments(counts[~hidden], grid, least))
-    preferred, steps, joint = _candidates(counts[~hidden], grid, [*moments, *reserved], least, others)
-    estimates = {at: _KaplanMeier(counts[at], grid, least, joint, at) for at in np.flatnonzero(~hidden).tolist()}
-    totals = {group: each.totals() for group, each in estimates.items()}
-    for each in estimates.values():
-        each.respect(others.cuts if others else ())
+    steps = grid.steps(counts[~hidden][:, EVENT].sum(axis=0))
+    estimates = {at: _KaplanMeier(counts[at], grid, least) for at in np.flatnonzero(~hidden).tolist()}
     for each, moment in product(estimates.values(), ends):
         each.at(moment)
     for each in () if chosen else estimates.values():
-        each.reach_median([*moments, *preferred, *steps])
+        each.reach_median([*moments, *steps])
     # Each of these cuts costs the curve some detail, so a time that the analyst did not ask for is used only if it
     # gives a number at risk too, or a bound of it.
     entries = {
         group: [each.at(moment, needs_at_risk=moment not in (*chosen, *ends)) for moment in moments]
         for group, each in estimates.items()
     }
-    for each, moment in product(estimates.values(), reserved):
-        each.at(moment)
-    for candidates in (preferred, steps) if least > 1 else ():
-        _align_steps(list(estimates.values()), candidates, joint)
+    if least > 1:
+        _align_steps(list(estimates.values()), steps)
     curves: list[dict[str, Any]] = []
     for group, (censored, _) in enumerate(counts):
         curve: dict[str, Any] = {"rows": None, "events": None, **dict.fromkeys(MEDIAN), "points": [], "times": []}
         estimate = estimates.get(group)
         if estimate:
-            points = estimate.points(sorted({*preferred, *steps}))
-            curve |= totals[group] | estimate.median() | {"points": points, "times": entries[group]}
+            points = estimate.points(steps)
+            curve |= estimate.totals() | estimate.median() | {"points": points, "times": entries[group]}
             if least == 1:
                 curve["censoredAt"] = [grid.time(moment) for moment in grid.steps(censored)]
         curves.append(curve)
-    if others:
-        others.cuts.extend(estimate.cuts for estimate in estimates.values())
     return curves
 
 
-def _candidates(
-    counts: Counts, grid: TimeGrid, tabled: Sequence[int], least: int, others: OtherCurves | None
-) -> tuple[list[int], list[int], JointCuts | None]:
-    """Returns the moments at which earlier curves step, further ones to try, and the cuts of overlapping curves.
-
-    Each try takes a linear program that grows with the earlier curves, so curves that are compared have fewer steps.
-    """
-    events = counts[:, EVENT].sum(axis=0)
-    if not others:
-        return [], grid.steps(events), None
-    preferred = [moment for moment in grid.moments(others.published) if moment % grid.stride == 0]
-    preferred = preferred[:: -(len(preferred) // (2 * COMPARED_STEPS) + 1)][::-1]
-    count = min(COMPARED_STEPS, int(events.sum()) // least + 1)
-    quantiles = np.searchsorted(events.cumsum(), np.linspace(0, events.sum(), count + 1)[1:])
-    medians = [np.argmax(product_limit(own[EVENT], at_risk_of(own))[0] <= 0.5 + 1e-12) for own in counts]
-    spaced = grid.steps(np.bincount([*quantiles, *medians]))
-    joint = others.joint([grid.time(at) for at in (*tabled, *preferred, *spaced) if at < len(events)])
-    if joint:
-        return preferred, spaced, joint
-    return [], spaced if count == COMPARED_STEPS else grid.steps(events), None
-
-
-def _align_steps(estimates: Sequence[_KaplanMeier], moments: Sequence[int], joint: JointCuts | None) -> None:
+def _align_steps(estimates: Sequence[_KaplanMeier], moments: Sequence[int]) -> None:
     """Reserves the latest step that each curve can have, and then the steps that all curves can take together.
 
     Equal curves that step at different times would look different. A curve with no step at all is not waited for.
@@ -132,57 +72,28 @@ def _align_steps(estimates: Sequence[_KaplanMeier], moments: Sequence[int], join
         estimate.extend(moments)
     stepping = [estimate for estimate in estimates if any(map(estimate.has_room, moments))]
     for moment in moments if stepping else ():
-        if not all(estimate.has_room(moment) for estimate in stepping):
-            continue
-        if not joint or joint.add_all([estimate.group for estimate in stepping], stepping[0].grid.time(moment)):
+        if all(estimate.has_room(moment) for estimate in stepping):
             for estimate in stepping:
                 estimate.step(moment)
 
 
-def shows_events(curve: Mapping[str, Any]) -> bool:
-    """Returns whether a curve publishes a median, or a number of events or of rows at risk, at any time."""
-    times = curve.get("times", ())  # a step that Umbel 0.2 has saved has none
-    estimated = any(entry["survival"] is not None for entry in times)
-    return bool(curve["points"] or curve["events"] or curve["median"] or estimated)
-
-
 class _Cuts:
-    """The places at which the published numbers cut one running count.
+    """The places at which the published numbers cut one running count."""
 
-    ``place`` returns the group, the kind and the time by which ``joint`` knows the count at a moment.
-    """
-
-    def __init__(
-        self, running: Counts, least: int, joint: JointCuts | None, place: Callable[[int], tuple[int, int, float]]
-    ) -> None:
+    def __init__(self, running: Counts, least: int) -> None:
         self._running = running
         self._least = least
-        self._joint = joint
-        self._place = place
         self._cuts = np.array([0, running[-1]])
 
-    @property
-    def counts(self) -> list[int]:
-        return sorted(set(self._cuts.tolist()))
-
-    def include(self, counts: Sequence[int]) -> None:
-        self._cuts = np.append(self._cuts, counts)
-
     def has_room(self, moment: int) -> bool:
-        """Returns whether a cut after this moment would leave no small part of this curve."""
+        """Returns whether a cut after this moment would leave no small part."""
         return not small(abs(self._cuts - self._running[moment]), self._least).any()
-
-    def allows(self, moment: int) -> bool:
-        """Returns whether it would leave no small part together with the other curves either."""
-        return self.has_room(moment) and (not self._joint or self._joint.allows(*self._place(moment)))
 
     def add(self, moment: int) -> bool:
         """Cuts the count after this moment if that is allowed, and returns whether it did."""
-        allowed = self.allows(moment)
+        allowed = self.has_room(moment)
         if allowed and self._least > 1:
             self._cuts = np.append(self._cuts, self._running[moment])
-            if self._joint:
-                self._joint.add(*self._place(moment))
         return allowed
 
     def slack(self, moment: int) -> int | None:
@@ -194,10 +105,6 @@ class _Cuts:
         count = self._running[moment]
         previous = self._cuts[self._cuts <= count].max()
         following = self._cuts[self._cuts >= count].min()
-        if self._joint and following - previous >= 2 * self._least - 1:
-            below, above = self._joint.margins(*self._place(moment))
-            previous = max(previous, count - below)
-            following = min(following, count + above)
         if following - previous < 2 * self._least - 1:
             return None
         if small(count - previous, self._least):
@@ -208,11 +115,9 @@ class _Cuts:
 class _KaplanMeier:
     """The estimate for one group, for as long as ``least`` rows remain at risk; to its end if ``least`` is 1."""
 
-    def __init__(self, counts: Counts, grid: TimeGrid, least: int, joint: JointCuts | None, group: int) -> None:
+    def __init__(self, counts: Counts, grid: TimeGrid, least: int) -> None:
         self.grid = grid
-        self.group = group
         self._least = least
-        self._joint = joint
         self._censored, self._events = counts
         self._has_few_events = bool(small(self._events.sum(), least))
         self._at_risk = at_risk_of(counts)
@@ -225,32 +130,16 @@ class _KaplanMeier:
         self._survival, variance = product_limit(self._events, self._at_risk)
         self._low, self._high = band(self._survival, variance)
         censored, self._so_far = counts.cumsum(axis=1)
-        self._censored_cuts = _Cuts(censored, least, joint, lambda moment: (group, CENSORED, grid.time(moment)))
-        self._event_cuts = _Cuts(self._so_far, least, joint, lambda moment: (group, EVENT, grid.time(moment)))
+        self._censored_cuts = _Cuts(censored, least)
+        self._event_cuts = _Cuts(self._so_far, least)
         self._steps = {0: 0}  # the moment of each reserved step, by its number of events so far
-        if joint:
-            joint.add_size(group)
 
     def totals(self) -> dict[str, int | None]:
         """Returns the number of rows, and that of events if it may be published."""
         censored = int(self._censored.sum())
         events = int(self._events.sum())
         shown = not small(censored, self._least) and not self._has_few_events
-        if shown and self._joint:
-            shown = self._joint.add_all([self.group], math.inf)
-            self._has_few_events = not shown  # in its difference to another curve
         return {"rows": censored + events, "events": events if shown else None}
-
-    @property
-    def cuts(self) -> CurveCuts:
-        return [self._censored_cuts.counts, self._event_cuts.counts]
-
-    def respect(self, earlier: Sequence[CurveCuts]) -> None:
-        """Adopts the cuts of the curves with the same totals, which may have the same rows whatever selected them."""
-        for censored, events in earlier:
-            if (censored[-1], events[-1]) == (self._censored.sum(), self._events.sum()):
-                self._censored_cuts.include(censored)
-                self._event_cuts.include(events)
 
     def median(self) -> dict[str, float | None]:
         """Returns the median and its 95% confidence interval, in which the band crosses 1/2. None is "not reached".
@@ -338,7 +227,7 @@ class _KaplanMeier:
         moment = min(moment, len(self._events) - 1)
         # A bound can tell the number of all censored rows, from which that of the events follows.
         slack = None if self._has_few_events else self._censored_cuts.slack(moment)
-        useful = not needs_at_risk or slack is not None or self._censored_cuts.allows(moment)
+        useful = not needs_at_risk or slack is not None or self._censored_cuts.has_room(moment)
         if not useful or not self.step(moment):
             return point
         estimates = self._survival, self._low, self._high

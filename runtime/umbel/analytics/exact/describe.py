@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import math
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -27,8 +26,6 @@ from umbel.analytics.suppression import Counts, Mask, masked, small, suppress_in
 from umbel.manifest.fields.analysis import Analysis, Describe
 from umbel.sdk.questions import ProgramContext, Silos
 
-TABLES = "tables"  # in the program's state: the cross tables so far, by the rows that they count
-
 
 def describe(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step: Describe) -> dict[str, Any]:
     layout = AnswerLayout(analysis, step)
@@ -43,10 +40,7 @@ def describe(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
     numbers = compute_moments(silos, ctx, layout, index, found) if layout.numbers else {}
     find_distributions(silos, layout, index, list(numbers.values()), percents)
     telling = [_hide_telling_means(column, least) for column in numbers.values()]
-    is_whole = not found["dropped"] and found["silos"] == len(silos)  # `by` has cost no row
-    population = json.dumps([step.where, None if is_whole else step.by])
-    earlier = ctx.state.get(TABLES, {})
-    tables = LinkedTables(least, earlier.get(population, ()))
+    tables = LinkedTables(least)
     result["columns"] = [
         _summarize_column(ctx, layout, tables, name=name, found=found, numbers=numbers.get(name), percents=percents)
         for name in analysis.described(step)
@@ -54,7 +48,6 @@ def describe(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
     for column in result["columns"] if step.by else ():
         column |= compare_groups(column, tests=bool(step.tests))
     result["crosstabs"] = [_crosstab(ctx, layout, tables, number, found) for number in range(len(step.crosstabs))]
-    ctx.state[TABLES] = earlier | {population: tables.saved}
     if step.correlations:
         centers = np.array([column.means[0] for column in numbers.values()])
         products = silos.sum("describe_products", step=index, centres=centers)

@@ -1,4 +1,4 @@
-"""Suppresses the cross tables of the same rows together.
+"""Suppresses the cross tables of one step together.
 
 Tables that share only margins are safe if each is. Where they form a cycle, like a by b, a by c and b by c, two of
 them bound the cells of the third, so an integer program checks that each small count could still be another.
@@ -9,7 +9,6 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from typing import Any
 
 import numpy as np
 from scipy import sparse
@@ -25,20 +24,11 @@ MOST_NODES = 200  # of one search by branch and bound; not a time limit, which w
 
 
 class LinkedTables:
-    """The cross tables that have been published for one set of rows.
+    """The cross tables that a step has published."""
 
-    ``earlier`` is the `saved` value of the previous steps, if they used the same rows.
-    """
-
-    def __init__(self, least: int, earlier: Sequence[Any] = ()) -> None:
+    def __init__(self, least: int) -> None:
         self._least = least
-        self._tables: dict[Pair, tuple[Counts, PublishedTable]] = {
-            (rows, columns): (counts, cross_table(counts, least)) for rows, columns, counts in earlier
-        }
-
-    @property
-    def saved(self) -> list[Any]:
-        return [[*pair, counts] for pair, (counts, _) in self._tables.items()]
+        self._tables: dict[Pair, tuple[Counts, PublishedTable]] = {}
 
     def publish(self, pair: Pair, counts: Counts) -> PublishedTable:
         """Returns the table as published: only its totals, if it reveals a small count together with earlier ones."""

@@ -2,20 +2,14 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import Sequence
-from copy import deepcopy
 from typing import Any
 
 import numpy as np
 
 from umbel.analytics.basis import summarize_basis
-from umbel.analytics.exact.checking import checking
-from umbel.analytics.exact.curves import OtherCurves, curves_of
-from umbel.analytics.exact.joint_cuts import JointCuts, joint_cuts, published_times
+from umbel.analytics.exact.curves import curves_of
 from umbel.analytics.exact.outcome_check import OutcomeCheck
 from umbel.analytics.models import student
-from umbel.analytics.models.curves import TimeGrid
 from umbel.analytics.models.fit import measure_fit
 from umbel.analytics.models.glm import center_of, check_response, fit_glm, require_family
 from umbel.analytics.models.glm_questions import GlmSpec
@@ -32,8 +26,6 @@ from umbel.analytics.suppression import Counts, small
 from umbel.manifest.fields.analysis import Analysis, Glm, Survival
 from umbel.sdk.questions import ProgramContext, Silos, is_new_job
 
-CUTS = "cuts"  # in the program's state: where the curves so far cut their rows
-
 
 def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step: Glm) -> dict[str, Any]:
     model = GlmSpec(analysis, step)
@@ -49,9 +41,8 @@ def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step:
     mean = float(survey["response"] / survey["weight"])
     magnitude = max(abs(mean), exact.result["dispersion"] ** 0.5) or 1
     check = OutcomeCheck(silos, index, exact.parameters, ctx.min_examples, (mean, magnitude))
-    with checking(result):
-        check.terms(weighted=bool(step.weights))
-        check.outcome(str(model.response))
+    check.terms(weighted=bool(step.weights))
+    check.outcome(str(model.response))
     result |= exact.result
     if is_new_job(ctx):
         student.apply_to_exact_model(result, result["rows"])
@@ -63,7 +54,9 @@ def survival(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
     result = summarize_basis(silos, ctx, index, row_sums)
     grid, counts = count_by_time(silos, index, step, row_sums, ctx.min_examples)
     result |= about_curves(analysis, step, grid, counts, ctx.min_examples)
-    result |= _publishable_curves(silos, ctx, analysis, index=index, counts=counts, grid=grid)
+    levels = analysis.columns[step.by].categories if step.by else (None,)
+    curves = curves_of(counts, grid, step.times, ctx.min_examples)
+    result["curves"] = [{"level": level} | curve for level, curve in zip(levels, curves, strict=True)]
     result["logRank"] = log_rank(counts) if counts[:, 1].sum() >= ctx.min_examples else None
     result["cox"] = (
         _fit_cox_model(silos, ctx, analysis, index=index, step=step, totals=counts.sum(axis=(0, 2)))
@@ -73,47 +66,6 @@ def survival(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
     if result["cox"] and any(curve["events"] is None for curve in result["curves"]):
         result["cox"]["events"] = None
     return result
-
-
-def _publishable_curves(
-    silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, counts: Counts, grid: TimeGrid
-) -> dict[str, Any]:
-    """Returns ``curves`` that reveal no small count together with earlier ones. A repeated one comes out as before."""
-    steps = {at: each.survival for at, each in enumerate(analysis.steps) if each.survival}
-    step = steps[index]
-    least = ctx.min_examples
-    related = {at: other for at, other in steps.items() if (other.time, other.event) == (step.time, step.event)}
-    settings = {
-        at: json.dumps(
-            [related_step.where, related_step.by, related_step.times, related_step.resolution, related_step.interval]
-        )
-        for at, related_step in related.items()
-    }
-    if least == 1 or len(set(settings.values())) == 1:
-        related = {}
-    done = ctx.state.get("steps", ())
-    earlier = {at: done[at] for at in settings if at < index and "failed" not in done[at]}
-    for at, repeated in earlier.items():
-        if settings[at] == settings[index]:
-            return {key: deepcopy(repeated[key]) for key in ("curves", "unchecked") if key in repeated}
-    result: dict[str, Any] = {}
-
-    def joint(times: Sequence[float]) -> JointCuts | None:
-        with checking(result):
-            if earlier:
-                return joint_cuts(silos, earlier, index, unit=grid.unit, times=times, least=least)
-        return None
-
-    outcome = json.dumps([step.time, step.event])
-    saved = ctx.state.get(CUTS, [])
-    cuts = [curve for entry in saved if entry["outcome"] == outcome for curve in entry["curves"]]
-    known = len(cuts)
-    chosen = {time for other in related.values() for time in other.times or ()}
-    others = OtherCurves(chosen, published_times(earlier.values()), joint, cuts) if related else None
-    levels = analysis.columns[step.by].categories if step.by else (None,)
-    curves = curves_of(counts, grid, step.times, least, others)
-    ctx.state[CUTS] = [*saved, {"outcome": outcome, "settings": settings[index], "curves": cuts[known:]}]
-    return result | {"curves": [{"level": level} | curve for level, curve in zip(levels, curves, strict=True)]}
 
 
 def _fit_cox_model(
@@ -130,10 +82,9 @@ def _fit_cox_model(
     result = summarize_basis(silos, ctx, index, survey, rows_needed(design, ctx.min_examples, intercept=False))
     check_events(events, ctx.min_examples)
     exact = fit_cox(silos, index, step, design, choose_parameters(design, survey, ctx.min_examples))
-    with checking(result):
-        check = OutcomeCheck(silos, index, exact.parameters, ctx.min_examples)
-        check.terms(weighted=bool(step.weights))
-        check.events(step.event)
+    check = OutcomeCheck(silos, index, exact.parameters, ctx.min_examples)
+    check.terms(weighted=bool(step.weights))
+    check.events(step.event)
     own = np.array([result["rows"] - events, events])
     telling = small(own, ctx.min_examples) | small(abs(totals - own), ctx.min_examples)
     return result | {"events": None if telling.any() else events} | exact.result

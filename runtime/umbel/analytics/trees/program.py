@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 import itertools
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 import numpy as np
@@ -23,22 +23,11 @@ ROUNDS_AT_ONCE = 8  # the largest trees of the most classes then fit into a payl
 ATTEMPTS = 5  # of one question, if silos restart again and again
 
 
-def boost(
-    silos: Silos,
-    ctx: ProgramContext,
-    analysis: Analysis,
-    index: int,
-    step: Trees,
-    check: Callable[[dict[str, Any]], None],
-) -> dict[str, Any]:
-    """Trains the model of spec.analysis.steps[index], writes its file, and returns its result.
-
-    ``check`` gets the result's basis before the first tree, so that a step which it refuses leaves no file.
-    """
+def boost(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step: Trees) -> dict[str, Any]:
+    """Trains the model of spec.analysis.steps[index], writes its file, and returns its result."""
     with ctx.without_journal():
         if "setup" not in ctx.state:
             setup, basis = prepare(silos, ctx, index, analysis, step)
-            check(basis)
             ctx.save(ctx.state | {"setup": setup.json, "behind": basis, "rounds": [], "scores": []})
         boosting = _Boosting(silos, ctx, index, step, len(analysis.columns[step.target].categories))
         boosting.run()

@@ -22,6 +22,7 @@ MAX_PARAMETERS = 200
 MAX_CORRELATED = 64
 MAX_GROUPS = 16
 Need = Literal["any", "numbers", "levels", "binary"]
+NEEDS_EXACT = "set spec.analysis.results: Exact, which each site has to allow with allowExactResults"
 PARSED = ("formula", "offset")
 
 # The fault and the remedy of each rule that the CRD has too. ``%s`` is the same value in Python and in CEL.
@@ -132,13 +133,13 @@ class _StepChecks:
 
     def _not_roundable(self, step: Describe | Glm | Survival | Trees) -> Iterator[Fault]:
         if isinstance(step, Trees):
-            yield Fault(self.path, "cannot have rounded results", "run the trees in a separate job with results: Exact")
+            yield Fault(self.path, "cannot have rounded results", NEEDS_EXACT)
         elif isinstance(step, Glm | Survival) and step.covariance:
-            yield self._fault("covariance", "cannot be rounded", "remove it, or set spec.analysis.results: Exact")
+            yield self._fault("covariance", "cannot be rounded", f"remove it, or {NEEDS_EXACT}")
 
     def _only_rounded(self, field: str) -> Iterator[Fault]:
         if self.analysis.precision != "Rounded":
-            yield self._fault(field, "needs rounded results", "set spec.analysis.results: Rounded")
+            yield self._fault(field, "needs rounded results", "remove spec.analysis.results: Exact")
 
     def _fault(self, field: str, fault: str, remedy: str, *values: str) -> Fault:
         return Fault(f"{self.path}.{field}", fault % values if values else fault, remedy)

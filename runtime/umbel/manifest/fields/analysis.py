@@ -16,7 +16,7 @@ from pydantic_core import PydanticCustomError
 
 from umbel.manifest.errors import kind, shown
 from umbel.manifest.expressions import EarlierResult, columns_in, parse_expression, results_in
-from umbel.manifest.fields.scalars import Flag, Integer, Part, Real, ShortKey, tidy
+from umbel.manifest.fields.scalars import Flag, Integer, Part, PartWithUnset, Real, ShortKey, stays_unset, tidy
 from umbel.manifest.formula import NotationError, parse_factor, parse_formula
 
 MAX_COLUMNS = 256
@@ -306,7 +306,7 @@ class Step(Part):
         return self.given[self.kind]
 
 
-class Analysis(Part):
+class Analysis(PartWithUnset):
     """Statistics and models of the silos' tables, computed from sums."""
 
     columns: Mapping[ShortKey, Column] = Field(
@@ -328,11 +328,12 @@ class Analysis(Part):
         description="Whose rows must meet minExamples and the three rows for each parameter of a model. Sum lets small "
         "silos take part, and needs secure aggregation and each site's consent. Default: EachSilo.",
     )
-    precision: Literal["Exact", "Rounded"] | None = Field(
-        default=None,
+    precision: Literal["Exact", "Rounded"] = Field(
+        default="Rounded",
         alias="results",
-        description="How results protect patients. Rounded hides small counts and rounds all other numbers, and needs "
-        "each site's consent. Exact refuses steps that would reveal a few rows together. Default: Exact.",
+        json_schema_extra=stays_unset,
+        description="How results protect patients. Rounded hides small counts and rounds all other numbers. Exact only "
+        "hides small counts, and needs each site's allowExactResults. Default: Rounded.",
     )
 
     @property

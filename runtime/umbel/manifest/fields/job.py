@@ -215,7 +215,8 @@ class Spec(PartWithUnset):
     def analysis_json(self) -> dict[str, Any] | None:
         """Returns the analysis as programs and questions get it, and as silos approve it.
 
-        A regression always names `robust`, so that all parties agree on it, whatever their own default is.
+        A regression always names `robust`, so that all parties agree on it, whatever their own default is. To
+        them, no `results` means exact results.
         """
         if self.analysis is None:
             return None
@@ -223,7 +224,7 @@ class Spec(PartWithUnset):
         for step, fields in zip(self.analysis.steps, written["steps"], strict=True):
             if step.glm:
                 fields["glm"]["robust"] = step.glm.has_robust_errors
-        return written
+        return written | {"results": "Rounded"} if self.analysis.precision == "Rounded" else written
 
     def settings(self) -> Settings:
         """Returns the settings for the user's code in each silo."""

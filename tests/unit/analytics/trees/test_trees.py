@@ -34,6 +34,7 @@ COLUMNS = {
     "body_mass_g": {},
 }
 FILE = "trees-1.json"
+ALLOWED = {"allowTrees": True, "allowExactResults": True}
 
 
 @pytest.fixture
@@ -46,7 +47,7 @@ def silos(tmp_path):
             path = tmp_path / f"{next(numbers)}.parquet"
             part.to_parquet(path)
             analysis = {"columns": columns, "steps": [{"trees": {"trees": 8, "depth": 3, **step}}]}
-            found.append(QuestionContext(dataset=Dataset("a", path), analysis=analysis, table={"allowTrees": True}))
+            found.append(QuestionContext(dataset=Dataset("a", path), analysis=analysis, table=ALLOWED))
         return found
 
     return make
@@ -241,7 +242,7 @@ def test_too_few_rows_get_one_message(silos, step, message):
 def test_a_site_must_allow_trees(silos):
     first, *others = silos(target="sex")
     with pytest.raises(ProgramError, match="silo-1 refused trees_census: TreesNotAllowed"):
-        train([replace(first, table={}), *others])
+        train([replace(first, table={"allowExactResults": True}), *others])
 
 
 def test_a_table_that_changes_stops_the_training(silos):

@@ -31,6 +31,7 @@ HOSTILE = '</code><script>alert(1)</script><img src="//elsewhere">\u202e\x1b[2J'
 NOISE = {**BUDGET, "epsilon": 1, "clip": 1}
 ANALYSIS = {"columns": {"age": {"from": "Alter"}}, "steps": [{"describe": {"title": "<b>Ages</b>"}}]}
 PREDICTING = {
+    "results": "Exact",
     "columns": {"age": {}, "ill": {"above": 0}, "risk": {"compute": "predict(model)"}},
     "steps": [{"glm": {"name": "model", "formula": "ill ~ age", "auc": True, "covariance": True}}],
 }

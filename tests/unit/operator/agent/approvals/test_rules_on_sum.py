@@ -23,6 +23,7 @@ ALLOWED = {"allowRulesOnSum": True}
 
 
 def analysis(terms: JobTerms = MASKED, **settings: Any) -> JobTerms:
+    settings = {"results": "Rounded"} | settings
     return replace(terms, program="p:p", analysis={"columns": {"age": {}}, "steps": [{"describe": {}}], **settings})
 
 
@@ -63,8 +64,8 @@ def test_the_approval_says_which_rules_apply_and_what_they_count() -> None:
         request = request_of(client(terms=terms.text))
         return f"{list(details(request))} {list(leaving(terms, site, request))}"
 
-    exact, rounded = said(analysis()), said(analysis(results="Rounded"), person="id")
-    assert all(words in exact for words in ("Other results are exact", "Rows, and not persons"))
+    exact, rounded = said(analysis(results="Exact")), said(analysis(), person="id")
+    assert all(words in exact for words in ("All other results are exact", "Rows, and not persons"))
     assert all(words in rounded for words in ("all other results are rounded", "Persons: the thresholds count each"))
     assert "WARNING" not in exact + rounded
     assert "WARNING: This analysis has switched the disclosure checks off" in said(replace(analysis(), min_examples=1))

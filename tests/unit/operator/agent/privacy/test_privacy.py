@@ -116,6 +116,7 @@ def test_an_approval_shows_and_binds_terms_and_the_earlier_job() -> None:
     [
         ({"columns": ["Age", "died"]}, {"describe": {}}, "PolicyAllows"),
         ({"columns": ["age"]}, {"describe": {}}, "AnalysisNotAllowed"),
+        ({"columns": ["age", "died"], "allowExactResults": None}, {"describe": {}}, "AnalysisNotAllowed"),
         (None, {"describe": {}}, "AnalysisNotAllowed"),
         ({"columns": ["age", "died"]}, {"trees": {"target": "died"}}, "AnalysisNotAllowed"),
         ({"columns": ["age", "died"], "allowTrees": True}, {"trees": {"target": "died"}}, "PolicyAllows"),
@@ -124,6 +125,7 @@ def test_an_approval_shows_and_binds_terms_and_the_earlier_job() -> None:
 )
 def test_an_analysis_gets_only_what_is_on_offer(table: Any, step: Any, reason: str) -> None:
     terms = replace(PLAIN, program="p:p", analysis={"columns": {"age": {}, "died": {}}, "steps": [step]})
+    table = table and {"allowExactResults": True} | table
     assert (
         decide(client(terms=terms.text), site_file(datasets={"named": {"path": "/rows", "table": table}}), {}).reason
         == reason

@@ -88,4 +88,9 @@ def test_a_client_gets_only_the_rules_that_bind_its_job() -> None:
     assert table.refusal({"results": "Rounded"}) is None
     assert "counts persons" in table.refusal({})
     plain = site_file(datasets={"named": {"table": OFFER}}).datasets["named"].table
-    assert "allowRoundedResults" in plain.refusal({"results": "Rounded"})
+    assert plain.refusal({"results": "Rounded"}) is None
+    assert plain.for_client({"results": "Rounded"}) == OFFER | {"allowRoundedResults": True}
+    assert "allowExactResults" in plain.refusal({"results": "Exact"})
+    exact = plain.model_copy(update={"allow_exact_results": True})
+    handed = [exact.for_client(analysis) for analysis in (None, {"results": "Rounded"}, {"results": "Exact"}, {})]
+    assert ["allowExactResults" in settings for settings in handed] == [False, False, True, True]

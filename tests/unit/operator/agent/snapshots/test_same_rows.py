@@ -26,6 +26,7 @@ CREATE TABLE births (id int, born date, discharged {time}, insured_until {time},
 INSERT INTO births VALUES {values}
 """
 ANALYSIS = {
+    "results": "Exact",
     "columns": {
         "born": {"date": True},
         "discharged": {"date": True},
@@ -56,7 +57,7 @@ def databases(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, An
 
 
 def try_with(folder: Path, dataset: dict[str, Any], **table: Any) -> int:
-    dataset = dataset | {"table": {"columns": list(COLUMNS), **table}}
+    dataset = dataset | {"table": {"columns": list(COLUMNS), "allowExactResults": True, **table}}
     site = {
         "silo": "a",
         "policy": {"images": ["*"]},

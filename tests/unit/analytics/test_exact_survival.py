@@ -1,9 +1,8 @@
-"""The curves of one job give no small count together, and still equal lifelines."""
+"""An exact survival step gives no small count, and still equals lifelines."""
 
 from __future__ import annotations
 
 import math
-from functools import partial
 
 import numpy as np
 import pytest
@@ -12,9 +11,8 @@ from lifelines import KaplanMeierFitter
 from scipy.optimize import Bounds, LinearConstraint, milp
 
 from umbel import analytics
-from umbel.analytics.driver import Questions
 from umbel.core.questions.in_process import run_in_process
-from umbel.sdk.questions import ProgramError, Refusal
+from umbel.sdk.questions import ProgramError
 
 pytestmark = pytest.mark.filterwarnings("ignore:Starting with pandas version 4.0 all arguments")  # in lifelines
 
@@ -23,22 +21,6 @@ COLUMNS = COHORT | {"sex": {"levels": [0, 1]}}
 SOLVED = 0  # a status of SciPy's `milp`
 INFEASIBLE = 2
 ARM = {"by": "treated"}
-SEX = {"by": "sex"}
-BEFORE = {"times": [200]}
-AFTER = {"times": [203]}
-JOBS = {
-    "overall first": [BEFORE, ARM | AFTER, SEX],
-    "overall last": [SEX | BEFORE, ARM, AFTER],
-    "two grids": [ARM | BEFORE | {"resolution": 10}, SEX | AFTER],
-    "nested filters": [BEFORE, {"where": "age < 72"} | AFTER],
-    "overlapping filters": [{"where": "age < 65"} | BEFORE, {"where": "age > 55"}, {"where": "age < 55"}, AFTER],
-}
-
-
-class OlderSilo(Questions):
-    """A silo that does not know the questions about overlapping curves and about a Cox model's events."""
-
-    joint_counts = event_products = None
 
 
 def planted(seed, rows=300):
@@ -84,43 +66,13 @@ def gives_a_small_count(table, result):
     return search.status == SOLVED
 
 
-@pytest.mark.parametrize(("seed", "job"), list(enumerate(JOBS)))
-def test_planted_events_come_out_only_without_the_check(seed, job, tmp_path):
-    table = planted(seed)
-    checked, unchecked = (run(tmp_path, table, JOBS[job], app).result for app in (analytics.app, OlderSilo()))
-    assert gives_a_small_count(table, unchecked)
-    assert unchecked["steps"][-1]["unchecked"]
-    assert not gives_a_small_count(table, checked)
-    assert all(points for _, _, points in curves(table, checked))
-
-
-@pytest.mark.parametrize("is_reversed", [False, True])
-def test_an_ordinary_paper_keeps_its_curves_and_its_times(is_reversed, tmp_path):
-    table = planted(7, 450)
-    steps = [{}, ARM | {"times": [180, 365]}, SEX]
-    if is_reversed:
-        steps.reverse()
-    job = partial(run, tmp_path, table, steps)
-    outcome = job(keep_saved=True)
-    for curve, rows, points in curves(table, outcome.result):
-        fitted = KaplanMeierFitter().fit(table.days[rows], table.died[rows])
-        np.testing.assert_allclose([it["survival"] for it in points], fitted.predict([it["time"] for it in points]))
-        assert [it["atRisk"] for it in curve["times"]][1] == (table.days[rows] > 365).sum()
-        assert all(it["survival"] for it in curve["times"])
-        assert len(curve["points"]) >= 5
-        assert curve["median"] == fitted.median_survival_time_
-    fewer, more = sorted(({it["time"] for it in c["points"]} for c in outcome.result["steps"][1]["curves"]), key=len)
-    assert len(fewer - more) <= 1  # the last step is each curve's own
-    assert job(state=outcome.saved[1]).result == outcome.result
-
-
 @pytest.mark.parametrize("late", [0, 3])
 def test_the_last_day_of_a_fixed_follow_up_has_its_estimate(late, tmp_path):
     table = planted(0)
     survivors = table.index[table.days > 365]
     table.loc[survivors, ["days", "died"]] = 365, 0
     table.loc[survivors[:late], "days"] = 370
-    result = run(tmp_path, table, [ARM | {"times": [365]}, {}]).result
+    result = run(tmp_path, table, [ARM | {"times": [365]}]).result
     for curve, rows, _ in curves(table, result):
         (last,) = curve["times"]
         assert last["survival"] == pytest.approx(
@@ -132,34 +84,11 @@ def test_the_last_day_of_a_fixed_follow_up_has_its_estimate(late, tmp_path):
 
 
 def test_a_center_of_four_counts_under_the_rules_on_the_sum(tmp_path):
-    table, job = planted(0), [BEFORE, ARM | AFTER | {"formula": "treated + age", "weights": "w"}]
+    table, job = planted(0), [ARM | {"times": [200, 203], "formula": "treated + age", "weights": "w"}]
     table.loc[table.days.sub(202).abs().nsmallest(4).index, "silo"] = 3
     result = run(tmp_path, table, job, settings={"rulesApplyTo": "Sum"}).result
-    assert [step["rows"] for step in result["steps"]] == [300, 300]
+    assert [step["rows"] for step in result["steps"]] == [300]
     assert not gives_a_small_count(table, result)
-
-
-def test_the_few_events_that_a_filter_excludes_do_not_follow_from_the_totals(tmp_path):
-    table = planted(0)
-    table.loc[table.query("age >= 70 and died == 1").index[3:], "died"] = 0
-    result = run(tmp_path, table, [{}, {"where": "age < 70"}]).result
-    assert [step["curves"][0]["events"] for step in result["steps"]] == [table.died.sum(), None]
-    assert not gives_a_small_count(table, result)
-
-
-def test_an_older_silo_keeps_the_check_of_curves_of_the_same_rows(tmp_path):
-    table = planted(0)
-    assert not gives_a_small_count(table, run(tmp_path, table, [ARM | BEFORE, ARM | AFTER], OlderSilo()).result)
-
-
-def test_a_silo_counts_only_the_rows_and_times_that_its_steps_allow(tmp_path):
-    steps = [{"survival": CURVE | it} for it in ({"where": "age > 75"}, {"time": "age"})]
-    silo = contexts(tmp_path, planted(0), COLUMNS, steps)[0]
-    ask = partial(analytics.app.joint_counts, silo, steps=[0], units=[1], times=[100], groups=[[]])
-    assert not ask()["counts"].any()
-    for payload in ({"times": [100.5]}, {"units": [0.5]}, {"steps": [0, 1], "units": [1, 1]}):
-        with pytest.raises(Refusal, match=r"OffGrid|InvalidPayload"):
-            ask(**payload)
 
 
 @pytest.mark.parametrize(("level", "fields"), [("I", {}), ("III", {"weights": "w"})])
@@ -167,10 +96,7 @@ def test_a_cox_model_does_not_give_the_few_events_of_a_level(level, fields, tmp_
     table, job = planted(0), [{"formula": "age + stage"} | fields]
     deaths = table.index[(table.stage == level) & (table.died == 1)]
     table.loc[deaths[11:], "died"] = 0
-    assert "unchecked" not in run(tmp_path, table, job).result["steps"][0]["cox"]
+    assert run(tmp_path, table, job).result["steps"][0]["cox"]["coefficients"]
     table.loc[deaths[3:], "died"] = 0
     with pytest.raises(ProgramError, match="died has fewer than 11 rows at a level of stage"):
         run(tmp_path, table, job)
-    cox = run(tmp_path, table, job, OlderSilo()).result["steps"][0]["cox"]
-    assert cox["unchecked"]
-    assert round(cox["coefficients"][-1]["standardError"] ** -2) == 3

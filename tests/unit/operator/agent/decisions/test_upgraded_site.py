@@ -1,0 +1,70 @@
+"""A request that an agent of 0.10.0 has decided keeps the site file's earlier defaults, and no other does."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+from unit.operator.agent.private_jobs import PLAIN, policy
+from unit.operator.agent.silo import client, site_file
+
+from umbel_operator.agent.approvals.queue import ApprovalQueue
+from umbel_operator.agent.audit import entries
+from umbel_operator.agent.audit.log import Audit
+from umbel_operator.agent.backends.process.backend import ProcessBackend
+from umbel_operator.agent.decisions.policy import ALLOWED, Decision
+from umbel_operator.agent.loop.decider import Decider
+from umbel_operator.agent.storage.audit_record import AuditRecord
+from umbel_operator.agent.storage.directory import StateDirectory
+from umbel_operator.agent.storage.in_folder import FolderStorage
+from umbel_operator.agent.values.federatedclient import FederatedClient
+from umbel_operator.agent.values.request import request_of
+
+EXACT = replace(PLAIN, program="p:p", analysis={"columns": {"age": {}}, "steps": [{"describe": {}}]})
+
+
+def accept_under_0_10(folder: Path, asked: FederatedClient) -> None:
+    entry = entries.decided(request_of(asked), Decision(ALLOWED), None)
+    del entry["defaults"]
+    record = AuditRecord(FolderStorage(folder).record)
+    record.note(entry)
+    asyncio.run(record.save())
+
+
+def decide(folder: Path, asked: FederatedClient, table: dict[str, Any] | None = None, **privacy: Any) -> str:
+    """Returns the reason of an agent that has just started."""
+    datasets = {"named": {"path": "/rows", "table": {"columns": ["age"], **(table or {})}}}
+    site = site_file(policy=policy(**privacy), datasets=datasets, process={"python": "/bin/false"})
+    (folder / "clients").mkdir(exist_ok=True)
+
+    async def run() -> str:
+        storage = FolderStorage(folder)
+        decider = Decider(
+            site, ApprovalQueue(None, Audit(lambda _: None)), storage.privacy, AuditRecord(storage.record)
+        )
+        managed = await ProcessBackend(StateDirectory(folder)).observe(asked.name, asked, site)
+        return (await decider.decide(asked, managed, 0.0))[0].reason
+
+    return asyncio.run(run())
+
+
+def test_an_accepted_exact_analysis_stays_accepted_until_the_site_forbids_it(tmp_path: Path) -> None:
+    asked = client(terms=EXACT.text)
+    accept_under_0_10(tmp_path, asked)
+    assert [decide(tmp_path, asked) for _ in range(2)] == [ALLOWED, ALLOWED]
+    assert decide(tmp_path, asked, {"allowExactResults": False}) == "AnalysisNotAllowed"
+
+
+def test_a_site_can_withdraw_a_consent_by_removing_it(tmp_path: Path) -> None:
+    asked = client(terms=EXACT.text)
+    assert decide(tmp_path, asked, {"allowExactResults": True}) == ALLOWED
+    assert decide(tmp_path, asked) == "AnalysisNotAllowed"
+
+
+@pytest.mark.parametrize("earlier", ["", replace(EXACT, seed=1).text])
+def test_a_hub_cannot_reuse_the_uid_of_an_accepted_job(tmp_path: Path, earlier: str) -> None:
+    accept_under_0_10(tmp_path, client(terms=earlier or None))
+    assert decide(tmp_path, client(terms=EXACT.text)) == "AnalysisNotAllowed"
