@@ -29,7 +29,7 @@ if os.getuid() == 0:
 else:
     assert len(open("/proc/net/route").readlines()) <= 1 and not os.access("/app", os.W_OK)
 weights.read_bytes()
-assert sorted(os.listdir("/app")) == ["Containerfile", "client.py", "requirements.txt", "simulation.yaml"]
+assert sorted(os.listdir("/app")) == ["Containerfile", "client.py", "requirements.txt"]
 """
 
 

@@ -87,6 +87,20 @@ def test_a_table_stops_the_push_however_it_got_into_a_layer(
     subprocess.run([builder, "pull", "--quiet", "--tls-verify=false", pinned], check=True)
 
 
+@pytest.mark.parametrize("builder", BUILDERS)
+def test_an_own_containerfile_gets_no_data(job: Path, builder: str, tmp_path: Path) -> None:
+    for name in ("scans/p001.dcm", "notes.jsonl", "cohort.npz", "patients.json", "config.yaml"):
+        (job / name).parent.mkdir(exist_ok=True)
+        (job / name).write_text(name)
+    (job / "cohort.py").symlink_to("cohort.npz")
+    (job / ".dockerignore").unlink()
+    (job / "Containerfile").write_text("FROM scratch\nCOPY . /app/\n")
+    output = f"--build-option=--output=type=local,dest={tmp_path}/image"
+    assert run(["build", str(job), f"--builder={builder}", "--no-check", output]) == 0
+    files = {path.name for path in (tmp_path / "image/app").rglob("*") if path.exists()}
+    assert files == {"Containerfile", "client.py", "config.yaml"}
+
+
 @pytest.mark.parametrize(("source", "code"), [("client.py", 0), ("missing.py", 2)])
 def test_a_build_leaves_no_working_container(job: Path, source: str, code: int) -> None:
     stages = "FROM scratch AS first\nCOPY client.py /\nFROM first AS without_steps\nFROM scratch\n"
@@ -102,6 +116,7 @@ def test_a_label_that_does_not_fit_the_programs_is_refused(job: Path, capfd: pyt
         copy = job / "root" / target.lstrip("/")
         copy.parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(source, copy)
+    (job / ".dockerignore").write_text("!root/**\n")
     (job / "Containerfile").write_text("FROM scratch\nCOPY root /\nCOPY client.py /app/\nCOPY client.py /opt/\n")
     real, label = ("amd64", "arm64") if platform.machine() == "x86_64" else ("arm64", "amd64")
     assert run(["build", str(job), "--builder=buildah", f"--build-option=--platform=linux/{label}"]) == 2

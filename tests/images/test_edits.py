@@ -12,7 +12,6 @@ import http.server
 import json
 import os
 import random
-import shutil
 import tarfile
 import threading
 import urllib.request
@@ -119,6 +118,8 @@ def job(tmp_path: Path, hub: str) -> Path:
     (folder / "sample.csv").write_text("made,up\n")
     (folder / "train.py").write_text(SCRIPT.format(hub=hub))
     assert run(["new", f"--script={folder}/train.py"]) == 0
+    with (folder / ".dockerignore").open("a") as ignore:
+        ignore.write("!tables/embeddings.bin\n!pictures/**\n")
     return folder
 
 
@@ -224,14 +225,17 @@ def test_an_edit_replaces_the_code_layer(
     edit(job / "train.py", "RATE = 0.2", "RATE = 0.1")
     assert build(only_code=True) == first
 
-    # Files that have become private are found in the cached layers and in the new one.
-    shutil.copy(job / "pictures/1.png", job / "data/scan.png")
-    (job / "lib/kept.py").write_text("# data/patients.csv\n")
-    assert run(["build", str(job), *options]) == 2
-    refusal = capfd.readouterr().err
-    assert "data/patients.csv is a table (copied to /app/lib/kept.py)" in refusal
-    assert "data/scan.png is data (copied to /app/pictures/1.png)" in refusal
-    assert len(exports) == 1
+    assert not exports
+
+
+@pytest.mark.parametrize("builder", ["buildah"], indirect=True)
+def test_code_that_needs_a_left_out_file_is_told_the_line(
+    registry: engines.Registry, builder: str, job: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    edit(job / ".dockerignore", "!tables/embeddings.bin\n", "")
+    options = [f"--push={registry.address}/fl/lacking", f"--builder={builder}", "--build-option=--isolation=chroot"]
+    assert run(["build", str(job), "--plain-http", *options]) == 2
+    assert capfd.readouterr().err.endswith("add the line !tables/embeddings.bin to .dockerignore\n")
 
 
 @pytest.mark.parametrize("builder", ["buildah"], indirect=True)
@@ -246,6 +250,26 @@ def test_a_file_that_initial_writes_follows_each_edit(registry: engines.Registry
         assert run(["build", str(job), "--plain-http", *options]) == 0
         files = dict(list_files(list(list_layers(str(load(job / "job.yaml").spec.app.image)))[-2:]))
         assert files.get("app/note") == (hashlib.sha256(text.encode()).hexdigest() if text else None)
+
+
+@pytest.mark.parametrize("builder", ["buildah"], indirect=True)
+def test_no_layer_has_data(
+    registry: engines.Registry, builder: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    job = tmp_path / "scans"
+    assert run(["new", str(job), "--template=numpy"]) == 0
+    for name in ("scans/p001.nii.gz", "scans/p001.dcm", "notes.jsonl", "cohort.npz", "cohort.pkl", "ward.sqlite"):
+        (job / name).parent.mkdir(exist_ok=True)
+        (job / name).write_text(name)
+    (job / "simulation.yaml").write_text("data: {season-1: cohort.npz, season-2: scans, season-3: notes.jsonl}")
+    options = [f"--push={registry.address}/fl/scans", f"--builder={builder}", "--build-option=--isolation=chroot"]
+    base_layers = len(list_layers(f"{registry.address}/fl/umbel-client:{images.VERSION}"))
+    for only_code in (False, True):
+        (job / "client.py").write_text((job / "client.py").read_text() + "# an edit\n")
+        assert run(["build", str(job), "--plain-http", *options]) == 0
+        assert ("rebuilt only the layer with the code" in capfd.readouterr().err) == only_code
+        layers = list(list_layers(str(load(job / "job.yaml").spec.app.image)))[base_layers:]
+        assert {path for path, _ in list_files(layers)} == {"app/Containerfile", "app/client.py"}
 
 
 def write_wheel(folder: Path, name: str) -> None:

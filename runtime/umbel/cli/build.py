@@ -62,11 +62,10 @@ def build_options(command: Callable[..., int]) -> Callable[..., int]:
 def build_command(path: Path, **options: Any) -> int:
     """Build the container image of JOB, which is a manifest or a folder with a job.yaml.
 
-    The image has the folder's files, the packages of requirements.txt or pyproject.toml, those that the manifest's
-    settings need, and the pretrained weights that `initial` downloads.
+    The image has the folder's code, small configuration files, the sample and model.initial. It also has the packages
+    of requirements.txt or pyproject.toml, those that the manifest's settings need, and the pretrained weights that
+    `initial` downloads. The build lists the files that it leaves out; a line !NAME in .dockerignore includes one.
     Before the push, `initial` runs in it as in a pod: offline, read-only and not as root.
-    Tables, data/ and credentials from the folder stop the push, unless the ignore file has a line !NAME for them.
-    Other manifests, and models, records and reports of jobs, are left out unless it has such a line.
     """
     manifest = manifest_path(path)
     warn_of_changes(manifest)

@@ -8,9 +8,14 @@ cache         stores the lists of layers' files, and what `code_layer` builds on
 recipe        writes a job's Containerfile
 base          chooses the base image
 packages      finds the packages that a manifest's settings need
-credentials   keeps credentials and data out of the image
-results       keeps job models, records and reports out of the image
-context       predicts the files in the build context
+selection     decides which files of the job's folder go into the image
+allowlist     the files that go in by default
+datasets      the files that never go in
+results       recognizes job models, records and reports
+credentials   refuses credentials and tables among the selected files
+left_out      lists the files that stay out, and says how to add them
+workspace     copies the selected files for the builder
+context       reads ignore files and the sources of COPY
 layers        searches a built image for files of the job's folder
 architecture  checks the image's CPU architecture
 check         runs the image as a pod would, and checks that the model fits the server's memory

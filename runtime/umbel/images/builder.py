@@ -98,11 +98,11 @@ class Builder:
             output = "".join(last_lines)
             fault = own_fault(output)
             if fault.startswith(("spec.app", "`initial`")):
-                raise CodeFailed(f"{containerfile}: the build failed: {fault}; {code_remedy}")
+                raise CodeFailed(f"{containerfile.name}: the build failed: {fault}; {code_remedy}")
             if fault:
-                raise CliError(f"{containerfile}: the build failed: {fault}")
+                raise CliError(f"{containerfile.name}: the build failed: {fault}")
             remedy = self._tls_remedy(base or image, output) or self._build_remedy(base)
-            raise BuilderFailed(f"{containerfile}: the build failed, see above; {remedy}")
+            raise BuilderFailed(f"{containerfile.name}: the build failed, see above; {remedy}")
 
     def build_quietly(self, image: str, containerfile: Path, context: Path, arguments: Mapping[str, str]) -> None:
         """Builds a Containerfile of Umbel's own, whose steps would mean nothing to the user. Raises BuilderFailed."""

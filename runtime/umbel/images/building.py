@@ -13,16 +13,14 @@ import click
 
 from umbel.common import files
 from umbel.errors import CliError
-from umbel.images import architecture, base, check, context, credentials, notes, pinning, recipe, repository, results
+from umbel.images import architecture, base, check, credentials, left_out, notes, pinning, recipe, repository, workspace
 from umbel.images.builder import REFERENCE, Builder, BuilderFailed, CodeFailed, registry_of
 from umbel.images.code_layer import CodeLayerBuild
-from umbel.images.layers import KnownLayers
 from umbel.images.packages import extras_to_install
 from umbel.images.requirements import EXTRAS
-from umbel.images.settings import SELF_CONTAINED, BuildSettings, fingerprint_options, remember
+from umbel.images.selection import Selection, select_files
+from umbel.images.settings import FOR_ONE_BUILD, SELF_CONTAINED, BuildSettings, fingerprint_options, remember
 from umbel.job import FederatedJob, JobError, load, resolve
-
-MOST_NAMED = 10  # results that a build names one by one
 
 
 def is_up_to_date(manifest: Path, settings: BuildSettings) -> bool:
@@ -32,7 +30,7 @@ def is_up_to_date(manifest: Path, settings: BuildSettings) -> bool:
     containerfile = recipe.find(manifest.parent)
     if containerfile is None or not note.inputs or note.bases is None or job.spec.app.image != note.pinned:
         return False
-    if _digest_inputs(manifest, job, containerfile, settings) != note.inputs:
+    if _digest_inputs(manifest, job, select_files(containerfile, job), settings) != note.inputs:
         return False
     if not note.bases:
         return True
@@ -60,28 +58,31 @@ def build_image(manifest: Path, settings: BuildSettings) -> str:
     if recipe.takes_client_image(containerfile) and not (settings.base or settings.push):
         remedy = f"specify it with --base{f' {base.name_published()}'.rstrip()}, or use --push"
         raise CliError(f"{containerfile}: needs Umbel's client image; {remedy}")
-    left_out, are_listed = _keep_private_files_out(job, containerfile, builder)
-    inputs = _digest_inputs(manifest, job, containerfile, settings)
+    selection = _select_and_list(containerfile, job)
+    inputs = _digest_inputs(manifest, job, selection, settings)
 
     arguments = _list_arguments(job, manifest.parent) | {
         "BASE": _choose_base(builder, containerfile, settings, target_arch)
     }
-    build = CodeLayerBuild(builder, image, manifest, containerfile, arguments, job.spec.model.initial.uri or "")
+    build = CodeLayerBuild(builder, image, manifest, selection, arguments)
     # Only the check can show that an edit needs no other weights.
-    in_two_parts = are_listed and not settings.no_check and build.is_supported()
+    in_two_parts = not settings.no_check and build.is_supported()
     try:
         measured = _rebuild_code(build, job) if in_two_parts else None
         if measured is None:
-            new_layer = _build_all(build, job, None if are_listed else left_out, in_two_parts=in_two_parts)
-            credentials.refuse_in_image(builder, image, containerfile, new_layer)
+            _build_all(build, job, in_two_parts=in_two_parts)
+            if _may_name_files(settings):
+                credentials.refuse_in_image(builder, image, selection)
             _check_architecture(builder, image)
             measured = None if settings.no_check else _try_image(builder, image, job)
     except CodeFailed as error:
-        raise _with_left_out(error, left_out) from None
+        advice = left_out.advise_on_error(selection, str(error)) or left_out.advise_in_general(selection)
+        raise _with_advice(error, advice) from None
     except BuilderFailed as error:
-        raise _with_published_base(error, builder, arguments["BASE"]) from None
+        failure = _with_published_base(error, builder, arguments["BASE"])
+        raise _with_advice(failure, left_out.advise_on_copy(selection)) from None
     if measured is not None:
-        _print_measurement(job, measured)
+        _print_measurement(job, measured, selection)
     remember(manifest, settings)
     if not settings.push:
         return image
@@ -89,7 +90,7 @@ def build_image(manifest: Path, settings: BuildSettings) -> str:
     bases = base.identify_bases(builder, containerfile, arguments)
     pinned = repository.push(builder, image)
     # A file that was edited during the build may be in the image in either form.
-    if _digest_inputs(manifest, job, containerfile, settings) != inputs:
+    if _digest_inputs(manifest, job, select_files(containerfile, job), settings) != inputs:
         inputs = ""
     _pin(manifest.resolve(), pinned)
     notes.write_note(manifest, replace(notes.read_note(manifest), pinned=pinned, inputs=inputs, bases=bases))
@@ -101,7 +102,12 @@ def _list_arguments(job: FederatedJob, folder: Path) -> dict[str, str]:
     return {"UMBEL_APP": check.app_of(job), EXTRAS: ",".join(extras_to_install(job, folder))}
 
 
-def _digest_inputs(manifest: Path, job: FederatedJob, containerfile: Path, settings: BuildSettings) -> str:
+def _may_name_files(settings: BuildSettings) -> bool:
+    """Whether an option, such as --build-context, may give the builder files besides the selected ones."""
+    return not all(SELF_CONTAINED.fullmatch(option) or option in FOR_ONE_BUILD for option in settings.options)
+
+
+def _digest_inputs(manifest: Path, job: FederatedJob, selection: Selection, settings: BuildSettings) -> str:
     """Returns a digest of all that the image is made from; "" if that is not known."""
     reference = REFERENCE.fullmatch(settings.push)
     if reference is None or not all(SELF_CONTAINED.fullmatch(option) for option in settings.options):
@@ -111,7 +117,7 @@ def _digest_inputs(manifest: Path, job: FederatedJob, containerfile: Path, setti
     of_job = (_list_arguments(job, manifest.parent), job.spec.app.sample, initial_uri)
     options = fingerprint_options(settings.options, manifest)
     arguments = [reference["repository"], settings.base or default_base, options, of_job]
-    return notes.digest_inputs(manifest, containerfile, initial_uri, arguments)
+    return notes.digest_inputs(manifest, selection, arguments)
 
 
 def _find_or_write_recipe(folder: Path) -> Path:
@@ -127,35 +133,23 @@ def _find_or_write_recipe(folder: Path) -> Path:
         written = recipe.write(folder)
     except OSError as error:
         raise CliError(f"{folder}: a Containerfile cannot be written: {error.strerror}; build a copy") from error
-    click.echo(f"wrote {written}; .dockerignore lists what stays out of the image")
+    click.echo(f"wrote {written}")
     return written
 
 
-def _keep_private_files_out(
-    job: FederatedJob, containerfile: Path, builder: Builder
-) -> tuple[list[results.JobResult], bool]:
-    """Refuses data and credentials. Returns the results of jobs, and whether the ignore file leaves them out."""
+def _select_and_list(containerfile: Path, job: FederatedJob) -> Selection:
+    """Selects the image's files, and prints what stays out. Raises CliError if a private file is among them."""
+    selection = select_files(containerfile, job)
     if sample := job.spec.app.sample:
-        credentials.publish_sample(containerfile, builder.kind, sample)
         click.echo(f"spec.app.sample: {sample} goes into the image, where every silo can read it")
-    left_out, are_listed = results.leave_out(containerfile, builder.kind, job.spec.model.initial.uri or "")
-    ignore = context.find_ignore_files(containerfile, builder.kind)[0].name
-    for result in left_out[:MOST_NAMED]:
-        click.echo(f"left out {result.path}, which is {result.kind}; the line !{result.pattern} in {ignore} lets it in")
-    if len(left_out) > MOST_NAMED:
-        where = f", which {ignore} lists" if are_listed else ""
-        click.echo(f"left out {len(left_out) - MOST_NAMED} more results{where}")
-    credentials.refuse_in(containerfile, builder.kind)
-    return left_out, are_listed
+    for line in left_out.describe(selection):
+        click.echo(line)
+    credentials.refuse_in(selection)
+    return selection
 
 
-def _with_left_out(error: CodeFailed, left_out: list[results.JobResult]) -> CliError:
-    """Adds the results that were left out to an error of the job's code, which may have needed one."""
-    if not left_out:
-        return error
-    named = [result for result in left_out if result.path.name in str(error)] or left_out
-    lines = " or ".join(f"!{result.pattern}" for result in named[:MOST_NAMED])
-    return CliError(f"{error}. If it needs a file that was left out, add the line {lines} to the ignore file")
+def _with_advice(error: CliError, advice: str) -> CliError:
+    return CliError(f"{error}. {advice}") if advice else error
 
 
 def _with_published_base(error: BuilderFailed, builder: Builder, chosen: str) -> CliError:
@@ -180,10 +174,8 @@ def _choose_base(builder: Builder, containerfile: Path, settings: BuildSettings,
 
 def _rebuild_code(build: CodeLayerBuild, job: FederatedJob) -> check.ImageMeasurement | None:
     """Builds only the code's layer, and checks the image. Returns None if a full build is needed."""
-    new_layer = build.rebuild()
-    if new_layer is None:
+    if not build.rebuild():
         return None
-    credentials.refuse_in_image(build.builder, build.image, build.containerfile, new_layer)
     with contextlib.suppress(CliError):  # the full build either fixes the failure or reports it
         measured = _try_image(build.builder, build.image, job)
         # The check tolerates a failing script if the job starts from a file. That script may lack a download.
@@ -195,26 +187,17 @@ def _rebuild_code(build: CodeLayerBuild, job: FederatedJob) -> check.ImageMeasur
     return None
 
 
-def _build_all(
-    build: CodeLayerBuild, job: FederatedJob, unlisted: list[results.JobResult] | None, *, in_two_parts: bool
-) -> KnownLayers:
+def _build_all(build: CodeLayerBuild, job: FederatedJob, *, in_two_parts: bool) -> None:
     """Runs the Containerfile, with the weights of the manifest's last image if the builder still has that.
 
     Args:
-        unlisted: The results to leave out, if the ignore file could not be written.
         in_two_parts: Whether to prepare for `_rebuild_code`.
-
-    Returns:
-        The layers that were built from known files.
     """
-    builder, image, containerfile = build.builder, build.image, build.containerfile
-    takes_earlier = recipe.takes_earlier_image(containerfile)
+    builder, image = build.builder, build.image
+    takes_earlier = recipe.takes_earlier_image(build.containerfile)
     earlier = _find_earlier_image(builder, build.manifest) if takes_earlier else ""
     remedy = check.remedy_for_code(job)
-    with contextlib.ExitStack() as stack:
-        folder = build.manifest.parent
-        if unlisted is not None:
-            folder = stack.enter_context(results.copy_without(unlisted, containerfile, builder.kind))
+    with workspace.copy_selection(build.selection) as (containerfile, folder):
         try:
             builder.build(image, containerfile, folder, {**build.arguments, recipe.EARLIER: earlier}, remedy)
         except BuilderFailed:
@@ -226,7 +209,8 @@ def _build_all(
             in_two_parts = False
     if takes_earlier:
         notes.note_local_image(build.manifest, image, builder.find_id(image))
-    return build.split(earlier) if in_two_parts else {}
+    if in_two_parts:
+        build.split(earlier)
 
 
 def _find_earlier_image(builder: Builder, manifest: Path) -> str:
@@ -261,8 +245,10 @@ def _try_image(builder: Builder, image: str, job: FederatedJob) -> check.ImageMe
     return initial.result()
 
 
-def _print_measurement(job: FederatedJob, measured: check.ImageMeasurement) -> None:
+def _print_measurement(job: FederatedJob, measured: check.ImageMeasurement, selection: Selection) -> None:
     click.echo(check.what_has_run(job, measured))
+    if advice := left_out.advise_on_error(selection, measured.fault):
+        _warn(advice)
     if measured.lacks_compiler:
         click.echo(check.ADD_COMPILER)
     with contextlib.suppress(JobError):  # reported before the build

@@ -87,7 +87,7 @@ def check_imports(builder: Builder, image: str, job: FederatedJob) -> None:
 
 def _reject_failed_import(image: str, fault: str) -> None:
     if FAILED_IMPORT.search(fault):
-        remedy = "add the package to requirements.txt, or keep your own module out of .dockerignore"
+        remedy = "add the package to requirements.txt"
         raise CodeFailed(f"{image} would fail in a pod: {fault}; {remedy}")
 
 
@@ -103,7 +103,7 @@ def check_contents(builder: Builder, image: str, job: FederatedJob) -> None:
             raise CliError(f"{extra.field}: needs {extra.module}, which {image} lacks; {remedy}")
     path = (job.spec.model.initial.uri or "").removeprefix("file://")
     if path and "://" not in path and builder.run(image, ["ls", "--", path]).returncode:
-        remedy = "put it into the job's folder, and keep it out of .dockerignore"
+        remedy = "put it into the job's folder, outside any dataset"
         raise CliError(f"spec.model.initial.uri: {image} has no {path}; {remedy}")
 
 

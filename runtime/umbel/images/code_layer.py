@@ -23,11 +23,12 @@ from typing import NamedTuple
 import xxhash
 
 from umbel.errors import CliError
-from umbel.images import base, cache, context, layers, notes, recipe, results, staging
+from umbel.images import base, cache, notes, recipe, staging, workspace
 from umbel.images.builder import Builder, BuilderFailed, last_line
 from umbel.images.contents import Contents, describe_file
 from umbel.images.repository import repository_of
 from umbel.images.requirements import EXTRAS
+from umbel.images.selection import Selection
 from umbel.images.settings import FOR_ONE_BUILD, SELF_CONTAINED, fingerprint_options
 
 COPY_CODE = b"COPY --from=staging /app /app\n"  # the line of the template that makes the last layer
@@ -59,46 +60,46 @@ class CodeLayerBuild:
     Attributes:
         image: The name that the complete image gets.
         arguments: The arguments of the Containerfile.
-        initial_uri: The job's ``spec.model.initial.uri``, or "".
     """
 
     builder: Builder
     image: str
     manifest: Path
-    containerfile: Path
+    selection: Selection
     arguments: Mapping[str, str]
-    initial_uri: str
+
+    @property
+    def containerfile(self) -> Path:
+        return self.selection.containerfile
 
     def is_supported(self) -> bool:
         """Whether the Containerfile is the template, and the options neither change its stages nor name files."""
         options = self._cached_builder.options
-        return (
-            recipe.is_template(self.containerfile)
-            and all(SELF_CONTAINED.fullmatch(option) and not option.startswith("--target") for option in options)
-            and len(context.find_ignore_files(self.containerfile, self.builder.kind)) == 1
+        return recipe.is_template(self.containerfile) and all(
+            SELF_CONTAINED.fullmatch(option) and not option.startswith("--target") for option in options
         )
 
-    def rebuild(self) -> layers.KnownLayers | None:
+    def rebuild(self) -> bool:
         """Builds the image on the stored foundation, if that is still what a full build would put below the code.
 
         Returns:
-            The files of the new layer, or None if a full build is needed.
+            False if a full build is needed.
         """
         foundation = self._read_foundation()
         if foundation is None or "--no-cache" in self.builder.options:
-            return None
+            return False
         # A later full build may have fetched other packages or weights from the same inputs.
         if self.builder.list_layers(notes.read_note(self.manifest).local_id)[:-1] != foundation.layers:
-            return None
-        try:
+            return False
+        with contextlib.suppress(OSError, CliError):
             code, others = self._list_files()
-            if self._digest_inputs(self._describe(others), code) != foundation.inputs:
-                return None
-            return self._add_code(foundation, code) if self._has_same_folders(foundation, code) else None
-        except (OSError, CliError):
-            return None
+            has_same_inputs = self._digest_inputs(self._describe(others), code) == foundation.inputs
+            if has_same_inputs and self._has_same_folders(foundation):
+                self._add_code(foundation, code)
+                return True
+        return False
 
-    def split(self, earlier: str) -> layers.KnownLayers:
+    def split(self, earlier: str) -> None:
         """Stores the foundation of the image that a full build has just made, and puts the code on it again.
 
         Nothing changes if the image's /app is not exactly the job's folder, as when `initial` writes there, or if its
@@ -106,29 +107,24 @@ class CodeLayerBuild:
 
         Args:
             earlier: The image from which the full build took the weights, or "".
-
-        Returns:
-            The files of the new layer, if one was built.
         """
         lower_layers = self.builder.list_layers(self.image)[:-1]
         contents = self._list_image() if lower_layers else None
         if contents is None or not contents.has_reusable_weights:
-            return {}
+            return
         with contextlib.suppress(OSError, BuilderFailed):  # the image of the full build stays
             code, others = self._list_files()
             described = self._describe(others)
             inputs = self._digest_inputs(described, code)
             if not inputs or not code or described | self._describe(code) != contents.files:
-                return {}
+                return
             name = f"{repository_of(self.image)}:umbel-without-code-{self._key[:8]}"
             if self.builder.list_layers(name) != lower_layers:
                 self._build_foundation(name, earlier)
             if self.builder.list_layers(name) == lower_layers:
                 foundation = Foundation(name, self.builder.find_id(name), inputs, lower_layers, contents.folders)
-                new_layer = self._add_code(foundation, code)
+                self._add_code(foundation, code)
                 cache.write(f"foundation-{self._key}", foundation)
-                return new_layer
-        return {}
 
     @property
     def _key(self) -> str:
@@ -139,10 +135,6 @@ class CodeLayerBuild:
         """The builder without --no-cache, which applies to the full build alone."""
         return replace(self.builder, options=[option for option in self.builder.options if option not in FOR_ONE_BUILD])
 
-    @property
-    def _ignore_file(self) -> Path:
-        return context.find_ignore_files(self.containerfile, self.builder.kind)[0]
-
     def _read_foundation(self) -> Foundation | None:
         """Returns the manifest's foundation, if the builder still has it."""
         stored = cache.read(f"foundation-{self._key}")
@@ -152,7 +144,7 @@ class CodeLayerBuild:
     def _list_files(self) -> tuple[list[Path], list[Path]]:
         """Returns the folder's files that belong in the code layer, and those that belong in the foundation."""
         folder = self.containerfile.parent
-        paths = sorted(notes.list_inputs(self.containerfile, self._ignore_file, self.initial_uri))
+        paths = self.selection.files
         code = {path for path in paths if staging.is_code(folder / path)}
         return sorted(code), [path for path in paths if path not in code]
 
@@ -173,20 +165,20 @@ class CodeLayerBuild:
             return ""
         options = fingerprint_options(self._cached_builder.options, self.manifest)
         arguments = [self.arguments["BASE"], self.arguments[EXTRAS]]
-        rules = results.read_own_rules(self._ignore_file)
         folder = self.containerfile.parent
         links = self._describe([path for path in code if (folder / path).is_symlink()])
-        read_by_pip = sorted(file for pattern in PACKAGE_LISTS for file in folder.glob(pattern))
-        packages = [describe_file(Path(os.path.realpath(file)), 0) for file in read_by_pip]
-        files = [described, links, packages]
-        inputs = [metadata.version("umbel"), self.builder.kind, options, arguments, bases, rules, files]
+        lists = (file for pattern in PACKAGE_LISTS for file in folder.glob(pattern))
+        read_by_pip = {Path(os.path.relpath(os.path.realpath(file), folder.resolve())) for file in lists}
+        packages = self._describe([path for path in code if path in read_by_pip])
+        files = [described, links, packages, list(map(str, self.selection.empty_folders))]
+        inputs = [metadata.version("umbel"), self.builder.kind, options, arguments, bases, files]
         return xxhash.xxh3_128_hexdigest(json.dumps(inputs).encode())
 
-    def _has_same_folders(self, foundation: Foundation, code: list[Path]) -> bool:
+    def _has_same_folders(self, foundation: Foundation) -> bool:
         """Whether no folder was added or deleted. A deleted package would stay importable as an empty folder."""
-        parents = {path.parent.as_posix() for path in code} - {"."}
-        folders = (self.containerfile.parent / name for name in foundation.folders)
-        return parents <= foundation.folders.keys() and all(path.is_dir() and not path.is_symlink() for path in folders)
+        parents = {parent for path in self.selection.files for parent in path.parents}
+        folders = {path.as_posix() for path in (*parents, *self.selection.empty_folders)}
+        return folders - {"."} == foundation.folders.keys()
 
     def _list_image(self) -> Contents | None:
         """Returns None if the image cannot list its contents, as on the client image of an earlier release."""
@@ -198,14 +190,13 @@ class CodeLayerBuild:
 
     def _build_foundation(self, name: str, earlier: str) -> None:
         """Builds the template without its code layer. The builder has these steps in its cache."""
-        with tempfile.TemporaryDirectory(prefix="umbel-build-") as temporary:
-            containerfile = Path(temporary, "Containerfile")
+        with workspace.copy_selection(self.selection) as (containerfile, folder):
             containerfile.write_bytes(self.containerfile.read_bytes().replace(COPY_CODE, b""))
             arguments = {**self.arguments, recipe.EARLIER: earlier}
-            self._cached_builder.build_quietly(name, containerfile, self.containerfile.parent, arguments)
+            self._cached_builder.build_quietly(name, containerfile, folder, arguments)
 
-    def _add_code(self, foundation: Foundation, code: list[Path]) -> layers.KnownLayers:
-        """Builds the image from the foundation and a copy of the code. Returns the files of the new layer.
+    def _add_code(self, foundation: Foundation, code: list[Path]) -> None:
+        """Builds the image from the foundation and a copy of the code.
 
         Raises:
             BuilderFailed: If the build fails. The image's name then still refers to the earlier image.
@@ -214,18 +205,14 @@ class CodeLayerBuild:
         with tempfile.TemporaryDirectory(prefix="umbel-build-") as temporary:
             copy = Path(temporary, "job")
             _copy_code(self.containerfile.parent, copy, foundation.folders, code)
-            if self._ignore_file.is_file():  # the builder has the last word on what its patterns mean
-                shutil.copyfile(self._ignore_file, copy / self._ignore_file.name)
             containerfile = Path(temporary, "Containerfile")
             parent = self.builder.refer_to_local(foundation.name, foundation.image_id)
             containerfile.write_text(f"FROM {parent}\nCOPY . /app/\n")
             self._cached_builder.build_quietly(self.image, containerfile, copy, {})
-            new_files = layers.index_files(copy, code, "/app")
         built_layers = self.builder.list_layers(self.image)
         if built_layers[:-1] != foundation.layers:
             raise CliError(f"{self.image} was not built on {foundation.name}; remove that image, and build again")
         notes.note_local_image(self.manifest, self.image, self.builder.find_id(self.image))
-        return {built_layers[-1]: new_files}
 
 
 def _copy_code(source: Path, target: Path, folders: Mapping[str, int], code: list[Path]) -> None:

@@ -1,4 +1,4 @@
-"""Predicts which files of a job's folder a builder gets, from the ignore files and the Containerfile."""
+"""Reads ignore files, and the sources that a Containerfile copies."""
 
 from __future__ import annotations
 
@@ -10,20 +10,21 @@ from pathlib import Path
 
 Parts = Sequence[str]  # of a path or a pattern
 Rule = tuple[bool, Parts]  # of an ignore file: whether it lets files in, and its pattern
+IGNORE_FILES = (".dockerignore", ".containerignore")
+# Builds of 0.8.0 to 0.10.0 appended such a list. It would override the user's own lines.
+LISTED_RESULTS = re.compile(r"(?ms)^# Results of jobs\. `umbel build` writes.*?^# End of the results\.$")
 
 
-def find_ignore_files(containerfile: Path, program: str) -> list[Path]:
-    """Returns those that the builder may use. Only some versions prefer the one that is named like the
-    Containerfile."""
-    names = [".dockerignore"] if program == "docker" else [".containerignore", ".dockerignore"]
-    usual = [path for path in map(containerfile.with_name, names) if path.is_file()]
-    special = [path for name in names if (path := containerfile.with_name(containerfile.name + name)).is_file()]
-    return [*special, usual[0] if usual else containerfile.with_name(".dockerignore")]
+def find_ignore_files(containerfile: Path) -> list[Path]:
+    """Returns the ignore files of all builders, or else the one to create. A later file takes precedence."""
+    names = [*IGNORE_FILES, *(containerfile.name + name for name in IGNORE_FILES)]
+    found = [path for path in map(containerfile.with_name, names) if path.is_file()]
+    return found or [containerfile.with_name(IGNORE_FILES[0])]
 
 
 def read_text(path: Path) -> str:
     """Returns "" for a file that does not exist."""
-    return path.read_text("utf-8", "replace") if path.is_file() else ""
+    return path.read_text("utf-8-sig", "replace") if path.is_file() else ""
 
 
 def parse_rules(text: str) -> list[Rule]:
@@ -33,7 +34,7 @@ def parse_rules(text: str) -> list[Rule]:
 
 
 def read_rules(ignore: Path) -> list[Rule]:
-    return parse_rules(read_text(ignore))
+    return parse_rules(LISTED_RESULTS.sub("", read_text(ignore)))
 
 
 def split_pattern(pattern: str) -> Parts:
@@ -56,7 +57,7 @@ def list_sources(containerfile: Path) -> Iterator[Parts]:
 
 
 def is_let_in(path: Path, rules: Sequence[Rule], *, or_below: bool) -> bool:
-    """Whether the builder gets this path. Of the rules that match it, the last one counts.
+    """Whether the rules do not exclude this path. Of the rules that match it, the last one counts.
 
     With ``or_below``, a folder also counts as let in if a rule may let in something below it.
     """
@@ -64,7 +65,7 @@ def is_let_in(path: Path, rules: Sequence[Rule], *, or_below: bool) -> bool:
 
 
 def list_files(folder: Path, rules: Sequence[Rule]) -> Iterator[Path]:
-    """Yields the files and links that the builder gets."""
+    """Yields the files and links that the rules do not exclude."""
     for parent, folders, files in os.walk(folder):
         above = Path(parent).relative_to(folder)
         links = [name for name in folders if Path(parent, name).is_symlink()]
@@ -72,12 +73,17 @@ def list_files(folder: Path, rules: Sequence[Rule]) -> Iterator[Path]:
         yield from (above / name for name in sorted([*files, *links]) if is_let_in(above / name, rules, or_below=False))
 
 
-def list_copied_files(containerfile: Path, rules: Sequence[Rule]) -> Iterator[Path]:
-    """Yields the files from `list_files` that the Containerfile copies."""
-    sources = list(list_sources(containerfile))
-    for path in list_files(containerfile.parent, rules):
-        if any(covers(source, path.parts) for source in sources):
-            yield path
+def is_requested(path: Path, rules: Sequence[Rule]) -> bool:
+    """Whether a line ``!PATTERN`` asks for this file, whatever its kind.
+
+    After ``*``, a line ``!src`` is the usual way to keep code, and says nothing about data in that folder. So in such a
+    file, the pattern must match the file itself, as ``!src/**`` does.
+    """
+    excludes_all = any(not lets_in and set(pattern) <= {"*", "**"} for lets_in, pattern in rules)
+    matching = (pattern for lets_in, pattern in rules if lets_in and pattern and covers(pattern, path.parts))
+    return any(
+        not excludes_all or pattern[-1] == "**" or not covers(pattern, path.parent.parts) for pattern in matching
+    )
 
 
 def covers(pattern: Parts, path: Parts, or_below: bool = False) -> bool:

@@ -1,8 +1,6 @@
-"""Keeps credentials and data of a job's folder out of its image, which every silo can read.
+"""Refuses credentials and tables among the files that were selected for a job's image, which every silo can read.
 
-There are two checks. Before the build, `refuse_in` reads the Containerfile and the ignore files, so that the usual
-mistakes are reported at once. It can only predict what a builder will copy. So after the build, `refuse_in_image`
-searches the image itself.
+A builder gets only those files. If a build option may give it others, `refuse_in_image` also searches the image.
 """
 
 from __future__ import annotations
@@ -15,7 +13,8 @@ from pathlib import Path
 from umbel.errors import CliError
 from umbel.images import context, layers
 from umbel.images.builder import Builder
-from umbel.images.context import Parts, Rule
+from umbel.images.context import Parts
+from umbel.images.selection import Selection
 
 HEAD_BYTES = 64 * 1024
 KEY = rb"(?:^-----BEGIN [A-Z ]*PRIVATE KEY-----\r?\n[\w+/]|PRIVATE KEY-----(?:\s|\\r|\\n)+[\w+/]{40})"
@@ -46,80 +45,41 @@ INSTALLED = ("site-packages", "dist-packages")  # of a virtual environment in th
 MOST_NAMED = 5  # files in one message
 
 
-def refuse_in(containerfile: Path, program: str) -> None:
-    """Checks, before the build, that the builder will not copy a private file.
+def refuse_in(selection: Selection) -> None:
+    """Checks, before the build, that the Containerfile will not copy a private file.
 
     A file is allowed if the ignore file names it in a line like ``!name``.
-
-    Args:
-        program: The kind of builder.
 
     Raises:
         CliError: If a private file would be copied.
     """
-    folder = containerfile.parent
-    for ignore in context.find_ignore_files(containerfile, program):
-        rules = context.read_rules(ignore)
-        copied = context.list_copied_files(containerfile, rules)
-        findings = [f"{path} is {kind}" for path, kind in _private(folder, copied, rules)]
-        if findings:
-            raise CliError(f"{folder}: {_listed(findings)}, and every silo could read the image; {_remedy(ignore)}")
+    sources = list(context.list_sources(selection.containerfile))
+    copied = (path for path in selection.files if any(context.covers(source, path.parts) for source in sources))
+    findings = [f"{path} is {kind}" for path, kind in _private(selection, copied)]
+    if findings:
+        raise _refusal(selection, findings)
 
 
-def publish_sample(containerfile: Path, program: str, sample: str) -> None:
-    """Lets a script's sample into the image, by lines in the ignore file. Credentials in it are still refused.
-
-    Raises CliError if it is missing, or lies among the real data and the user has not written such a line.
-    """
-    folder = containerfile.parent
-    own = Path(sample)
-    if not (folder / own).exists():
-        raise CliError(
-            f"spec.app.sample: there is no {folder / own}; specify the path relative to the manifest's folder"
-        )
-    inside = (path.relative_to(folder) for path in sorted((folder / own).rglob("*")))
-    tables = [path for path in inside if _kind_by_name(path) == TABLE]
-    for ignore in context.find_ignore_files(containerfile, program):
-        published = [pattern for lets_in, pattern in context.read_rules(ignore) if lets_in]
-        if own.parts[0].lower() == DATA_FOLDER and own.parts not in published:
-            remedy = f"move it out, or add the line !{own} to {ignore.name}"
-            raise CliError(f"spec.app.sample: {own} is among your data, and every silo could read it; {remedy}")
-        lines = [f"!{path}\n" for path in (own, *tables) if path.parts not in published]
-        if lines:
-            try:
-                with ignore.open("a", encoding="utf-8") as file:
-                    file.writelines(["\n# spec.app.sample, which every silo can read\n", *lines])
-            except OSError as error:
-                raise CliError(f"{ignore}: {error.strerror}; build a copy of the folder") from error
-
-
-def refuse_in_image(builder: Builder, image: str, containerfile: Path, known: layers.KnownLayers) -> None:
+def refuse_in_image(builder: Builder, image: str, selection: Selection) -> None:
     """Checks that no layer of the built image holds a private file of the folder, unless an ignore file names it.
-
-    Args:
-        known: The layers that were built from known files.
 
     Raises:
         CliError: If a layer holds such a file, or the image cannot be searched.
     """
-    folder = containerfile.parent
-    ignore_files = context.find_ignore_files(containerfile, builder.kind)
-    rules = [rule for ignore in ignore_files for rule in context.read_rules(ignore)]
+    folder = selection.folder
     project_files = (path for path in context.list_files(folder, ()) if not _is_installed(path))
-    private = {folder / path: kind for path, kind in _private(folder, project_files, rules)}
+    private = {folder / path: kind for path, kind in _private(selection, project_files)}
     if not private:
         return
     try:
-        copied = layers.search(builder, image, private, known)
+        copied = layers.search(builder, image, private)
     except (layers.UnreadableImageError, OSError) as error:
         example = next(iter(private)).relative_to(folder)
         remedy = f"build from a folder without data and credentials, such as {example}"
         raise CliError(f"{image} cannot be searched for private files: {error}; {remedy}") from error
     findings = [f"{path.relative_to(folder)} is {private[path]} (copied to {copied[path]})" for path in sorted(copied)]
     if findings:
-        raise CliError(
-            f"{folder}: {_listed(findings)}, and every silo could read the image; {_remedy(ignore_files[0])}"
-        )
+        raise _refusal(selection, findings)
 
 
 def _listed(found: Sequence[str]) -> str:
@@ -127,23 +87,26 @@ def _listed(found: Sequence[str]) -> str:
     return ", ".join(found[:MOST_NAMED]) + (f" ({more} more are private too)" if more > 0 else "")
 
 
-def _remedy(ignore: Path) -> str:
-    return f"move such files out of the folder, or list them in {ignore.name}; a line !NAME there publishes a file"
+def _refusal(selection: Selection, findings: Sequence[str]) -> CliError:
+    ignore = selection.ignore_file.name
+    remedy = f"move such files out of the folder, or list them in {ignore}; a line !NAME there publishes a file"
+    return CliError(f"{selection.folder}: {_listed(findings)}, and every silo could read the image; {remedy}")
 
 
-def _private(folder: Path, paths: Iterable[Path], rules: Sequence[Rule]) -> Iterator[tuple[Path, str]]:
+def _private(selection: Selection, paths: Iterable[Path]) -> Iterator[tuple[Path, str]]:
     """Yields the files that must not be published, each with a description of its kind.
 
     Args:
-        paths: The files to check, relative to ``folder``.
+        paths: The files to check, relative to the job's folder.
     """
-    published = [pattern for lets_in, pattern in rules if lets_in]
+    folder = selection.folder
+    published = [pattern for lets_in, pattern in selection.rules if lets_in]
     for path in paths:
         name = path.parts[:-1] if path.parts[-2:] == GIT_INDEX else path.parts
         if name in published or path.parts in published or not context.has_content(folder / path):
             continue
         kind = "" if _is_installed(path) else _kind_by_name(path)
-        if kind in (TABLE, DATA) and any(_names_data(pattern, path) for pattern in published):
+        if kind in (TABLE, DATA) and (path in selection.public or any(_names_data(line, path) for line in published)):
             kind = ""
         kind = kind or _kind(folder / path)
         if kind:

@@ -32,17 +32,14 @@ class UnreadableImageError(UmbelError):
     """The builder's archive of an image is incomplete, or has a layer in an unknown format."""
 
 
-def search(builder: Builder, image: str, paths: Iterable[Path], known: KnownLayers) -> dict[Path, str]:
+def search(builder: Builder, image: str, paths: Iterable[Path]) -> dict[Path, str]:
     """Returns the files among ``paths`` that are in a layer, each with its path in the image.
-
-    Args:
-        known: The layers whose files the caller knows, because it has built them.
 
     Raises:
         UnreadableImageError: If any layer could not be searched.
     """
     by_size: dict[int, dict[str, str]] = defaultdict(dict)
-    for layer in _index_image(builder, image, known):
+    for layer in _index_image(builder, image):
         for image_path, size, digest in layer:
             by_size[size][digest] = image_path
     found = {}
@@ -55,20 +52,10 @@ def search(builder: Builder, image: str, paths: Iterable[Path], known: KnownLaye
     return found
 
 
-def index_files(folder: Path, paths: Iterable[Path], target: str) -> LayerFiles:
-    """Returns the files of a layer that copies these ``paths`` of ``folder`` to ``target``."""
-    indexed = []
-    for path in paths:
-        if not (folder / path).is_symlink():
-            with (folder / path).open("rb") as file:
-                indexed.append((f"{target}/{path.as_posix()}", (folder / path).stat().st_size, _digest(file)))
-    return indexed
-
-
-def _index_image(builder: Builder, image: str, known: KnownLayers) -> list[LayerFiles]:
+def _index_image(builder: Builder, image: str) -> list[LayerFiles]:
     """Returns the files of each layer, beginning with the lowest."""
     digests = builder.list_layers(image)
-    entries = {digest: known[digest] if digest in known else cache.read(f"layer-{digest}") for digest in digests}
+    entries = {digest: cache.read(f"layer-{digest}") for digest in digests}
     cached = {digest: files for digest, files in entries.items() if files is not None}
     if digests and len(cached) == len(entries):
         return [cached[digest] for digest in digests]

@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import TypeVar
@@ -17,8 +17,8 @@ import xxhash
 
 from umbel.common import files
 from umbel.errors import CliError
-from umbel.images import cache, context, pinning, results
-from umbel.images.builder import PROGRAMS
+from umbel.images import cache, pinning
+from umbel.images.selection import Selection
 
 BLOCK_BYTES = 1024 * 1024
 
@@ -111,32 +111,15 @@ def _locate(kind: type, subject: Path) -> Path:
     return cache.find_folder() / (xxhash.xxh3_128_hexdigest(os.fsencode(subject.resolve())) + suffix)
 
 
-def digest_inputs(manifest: Path, containerfile: Path, initial_uri: str, arguments: Sequence[object]) -> str:
-    """Returns a digest of the ``arguments``, and of every file that any builder would get. It is "" if one of them
-    cannot be read."""
-    folder = containerfile.parent
+def digest_inputs(manifest: Path, selection: Selection, arguments: Sequence[object]) -> str:
+    """Returns a digest of the ``arguments``, and of all that the builder gets; "" if a file cannot be read."""
     try:
-        paths = sorted({Path(containerfile.name), *_list_all_inputs(containerfile, initial_uri)})
-        described = [(str(path), _describe(folder / path, manifest)) for path in paths]
+        paths = [*selection.files, *selection.empty_folders]
+        described = [(str(path), _describe(selection.folder / path, manifest)) for path in paths]
+        recipe = selection.containerfile.read_bytes().hex()
     except (OSError, CliError):
         return ""
-    return xxhash.xxh3_128_hexdigest(json.dumps([arguments, described]).encode())
-
-
-def list_inputs(containerfile: Path, ignore: Path, initial_uri: str) -> Iterable[Path]:
-    """Yields the files of the build's context under one ignore file, without the results of jobs."""
-    rules = results.read_own_rules(ignore)
-    rules += [(False, Path(found.pattern).parts) for found in results.find_results(containerfile, rules, initial_uri)]
-    return context.list_files(containerfile.parent, rules)
-
-
-def _list_all_inputs(containerfile: Path, initial_uri: str) -> Iterable[Path]:
-    """Yields the files that any builder would get. The ignore files count only by what they let in."""
-    folder = containerfile.parent
-    ignore_files = {file for program in PROGRAMS for file in context.find_ignore_files(containerfile, program)}
-    for ignore in ignore_files:
-        paths = list_inputs(containerfile, ignore, initial_uri)
-        yield from (path for path in paths if folder / path not in ignore_files)
+    return xxhash.xxh3_128_hexdigest(json.dumps([arguments, recipe, described]).encode())
 
 
 def _describe(path: Path, manifest: Path) -> str:
@@ -145,7 +128,7 @@ def _describe(path: Path, manifest: Path) -> str:
     digest = xxhash.xxh3_128()
     if path == manifest:  # each build changes its image
         digest.update(pinning.with_image(path.read_bytes().decode(), "").encode())
-    elif path.is_file():
+    elif path.is_file() and not target:
         with path.open("rb") as file:
             while block := file.read(BLOCK_BYTES):
                 digest.update(block)

@@ -9,10 +9,12 @@ from pathlib import Path
 from string import Template
 
 from umbel.common import files
+from umbel.images import context
 
 CLIENT_IMAGE = "umbel-client"
 EARLIER = "UMBEL_EARLIER"  # an argument of the template
 FILES = ("Containerfile", ".dockerignore")  # podman and buildah read Docker's ignore file too
+IGNORE_HEADING = b"# What stays out of the image"  # begins the ignore file of every release
 
 
 def find(folder: Path) -> Path | None:
@@ -25,11 +27,16 @@ def write(folder: Path) -> Path:
     containerfile, ignored = (folder / name for name in FILES)
     patterns = _template(ignored)
     own = ignored.read_bytes() if ignored.exists() else b""
-    if patterns.splitlines()[0] not in own:
+    if IGNORE_HEADING not in own:
         files.replace(ignored, patterns + (b"\n" + own if own else b""))
     if not containerfile.exists():
         containerfile.write_bytes(_template(containerfile))
     return containerfile
+
+
+def default_rules() -> list[context.Rule]:
+    """Returns the rules of the ignore file's template. They apply to every build, before the folder's own."""
+    return context.parse_rules(_template(Path(FILES[1])).decode())
 
 
 def _template(path: Path) -> bytes:

@@ -23,8 +23,9 @@ from safetensors.numpy import save_file
 import umbel
 from umbel.cli.main import run
 from umbel.errors import CliError
-from umbel.images import base, check, credentials, pinning, probe, recipe, requirements, results, staging
+from umbel.images import base, check, credentials, pinning, probe, recipe, requirements, staging
 from umbel.images.building import is_up_to_date
+from umbel.images.selection import select_files
 from umbel.images.settings import BuildSettings
 from umbel.job import load
 from umbel.tables.table import READSTAT_SUFFIXES, SUFFIXES
@@ -35,6 +36,7 @@ DIGEST = "sha256:" + "ab" * 32
 # A stand-in for Docker, whose engine does not run where the tests do.
 DOCKER = f"""#!/bin/sh
 printf '%s\\n' "$*" >> "$0.log"
+case $* in build*--tag*) for last; do :; done; /usr/bin/find "$last" ! -type d -printf '%P\\n' > "$0.files" ;; esac
 case $1 in
 run) case $* in *uname*) echo x86_64 ;; *) echo '[1, 1, 1]' ;; esac ;;
 image) echo amd64 ;;
@@ -74,6 +76,22 @@ def write_image(folder: Path, files: dict[str, bytes]) -> None:
 def calls(folder: Path) -> dict[str, list[str]]:
     """Returns the last call of each of the stand-in's commands."""
     return {line.split()[0]: line.split() for line in (folder / "docker.log").read_text().splitlines()}
+
+
+def built_files(folder: Path) -> set[str]:
+    """Returns the files that the stand-in got in its last build, without those of the template."""
+    return set((folder / "docker.files").read_text().splitlines()) - {"Containerfile", "client.py"}
+
+
+def check_folder(containerfile: Path, sample: str = "") -> set[str]:
+    """Returns the files that a build of the folder would get, unless it refuses one."""
+    manifest = containerfile.with_name("job.yaml")
+    app = {"script": "train.py", "sample": sample} if sample else {"client": "client:app"}
+    head = {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "study"}}
+    manifest.write_text(json.dumps(head | {"spec": {"app": app, "silos": [{"name": "a", "dataset": "a"}]}}))
+    selection = select_files(containerfile, load(manifest))
+    credentials.refuse_in(selection)
+    return set(map(str, selection.files))
 
 
 def test_the_commands_for_docker(job: Path, tmp_path: Path) -> None:
@@ -203,12 +221,14 @@ def test_credentials_stay_out_of_the_image(
     for name in ("admin/left", "admin/.hidden", "runs/a/left"):
         (job.parent / name).parent.mkdir(parents=True, exist_ok=True)
         (job.parent / name).write_text(text)
+    job.with_name("config.yaml").write_text(text)
     assert run(["build", str(job), "--base", "base"]) == 2
-    assert f"{job.parent}: admin/left is {kind}, and every silo" in capsys.readouterr().err
+    assert f"{job.parent}: config.yaml is {kind}, and every silo" in capsys.readouterr().err
     assert "build" not in (tmp_path / "docker.log").read_text()
     with job.with_name(".dockerignore").open("a") as ignored:
-        ignored.write("/admin/\n")
+        ignored.write("/config.yaml\n")
     assert run(["build", str(job), "--base", "base"]) == 0
+    assert built_files(tmp_path) == set()
 
 
 @pytest.mark.parametrize(
@@ -222,36 +242,38 @@ def test_credentials_stay_out_of_the_image(
         ("ARG SRC=.\nCOPY ${SRC} /app", "", True),
         ("COPY . /app", "[^s]*", True),
         ("COPY . /app", "**.yaml", False),
-        ("COPY . /app", "!./src/left.yaml", False),
+        ("COPY . /app", "!./src/config.yaml", False),
         ("COPY requirements-${V}.txt /tmp/", "", False),
         ("COPY s${R}c /app", "", True),
         ("COPY --chown=$UID client.py /app", "", False),
         ("COPY client.py /src", "", False),
         ("COPY --from=first . /app", "", False),
         ("COPY . /app", "!src\n**/*.yaml", False),
-        ("COPY . /app", "!src/left.yaml", False),
+        ("COPY . /app", "!src/config.yaml", False),
     ],
 )
 def test_only_what_the_image_gets_is_searched(tmp_path: Path, copy: str, ignored: str, refused: bool) -> None:
     (tmp_path / "src").mkdir()
-    (tmp_path / "src/left.yaml").write_text(f"kind: {BUNDLE_KIND}\n")
+    (tmp_path / "src/train.py").touch()
+    (tmp_path / "src/config.yaml").write_text(f"kind: {BUNDLE_KIND}\n")
     (tmp_path / "Containerfile").write_text(f"FROM base\n{copy}\n")
     (tmp_path / ".containerignore").write_text(ignored)
     with pytest.raises(CliError, match="is an invitation") if refused else contextlib.nullcontext():
-        credentials.refuse_in(tmp_path / "Containerfile", "podman")
+        check_folder(tmp_path / "Containerfile")
 
 
 def test_the_containerfiles_own_ignore_file_counts_too(tmp_path: Path) -> None:
-    files = {"Containerfile": "COPY . /app", ".dockerignore": "left", "Containerfile.dockerignore": "*.pyc"}
+    files = {"Containerfile": "COPY . /app", ".dockerignore": "left", "Containerfile.dockerignore": "!l*"}
     for name, text in (files | {"left": f"kind: {BUNDLE_KIND}\n"}).items():
         (tmp_path / name).write_text(text)
     with pytest.raises(CliError, match=r"list them in Containerfile\.dockerignore"):
-        credentials.refuse_in(tmp_path / "Containerfile", "docker")
+        check_folder(tmp_path / "Containerfile")
 
 
 def test_files_that_only_speak_of_credentials_go_into_the_image(tmp_path: Path) -> None:
     files = {
         "Containerfile": "COPY . /app",
+        ".dockerignore": "!*.yaml\n!*.md",
         "README.md": "kind: Secret\ndata:\n  password: yours\n",
         "keys.py": 'HEAD = "-----BEGIN PRIVATE KEY-----\\n"',
         "issuer.yaml": "kind: ConfigMap\ndata:\n  token: none\n",
@@ -261,57 +283,57 @@ def test_files_that_only_speak_of_credentials_go_into_the_image(tmp_path: Path) 
     }
     for name, text in files.items():
         (tmp_path / name).write_text(text)
-    credentials.refuse_in(tmp_path / "Containerfile", "docker")
+    check_folder(tmp_path / "Containerfile")
     (tmp_path / "README.md").rename(tmp_path / "secret.yaml")
     (tmp_path / "notes.md").write_text(f"The invitation:\n\nkind: {BUNDLE_KIND}\nsilo: a\n")
     with pytest.raises(CliError, match=r": notes\.md is an invitation of a silo, secret\.yaml is a Secret, and"):
-        credentials.refuse_in(tmp_path / "Containerfile", "docker")
+        check_folder(tmp_path / "Containerfile")
 
 
 @pytest.mark.parametrize(
     ("name", "ignored", "kind"),
     [
-        ("data/patients.csv", "*.tmp", "a table"),
-        ("src/Patients.CSV", "*\n!src", "a table"),
-        *((f"ward{suffix}", "", "a table") for suffix in (*SUFFIXES, *READSTAT_SUFFIXES) if suffix != ".gz"),
-        *((name, "", "a table") for name in ("ward.data.gz", "ward.csv.xz", "ward.xlsm", "ward.RData")),
-        ("vocabulary.txt.gz", "", ""),
-        ("data/scans/1.png", "", "data"),
-        ("Data/scans/1.png", "data", "data"),
+        ("src/Patients.CSV", "!src", "a table"),
+        *((f"src/ward{suffix}", "!src", "a table") for suffix in (*SUFFIXES, *READSTAT_SUFFIXES) if suffix != ".gz"),
+        *((name, "!w*", "a table") for name in ("ward.data.gz", "ward.csv.xz", "ward.xlsm", "ward.RData")),
+        ("vocabulary.txt.gz", "!v*", ""),
+        ("data/scans/1.png", "!**/*.png", "data"),
+        ("Data/scans/1.png", "!**/*.png", "data"),
         ("Data/public/1.png", "!Data/public", ""),
         (".env", "!.*", "a file for passwords"),
-        (".env.example", "", ""),
+        (".env.example", "!.*", ""),
         ("data/loader.py", "", ""),
-        ("venv/lib/site-packages/sklearn/iris.csv", "", ""),
+        ("venv/lib/site-packages/sklearn/iris.csv", "!venv", ""),
         ("data/public/classes.txt", "data\n!data/public", ""),
         ("labels/a.csv", "!labels/*.csv", ""),
         (".env", "!.env", ""),
-        ("prod.env", "", "a file for passwords"),
-        ("example.env", "", ""),
-        ("home/.aws/credentials", ".aws", "a file for passwords"),
-        (".docker/config.json", "", "a file for passwords"),
-        ("kaggle.json", "**/.*", "a file for passwords"),
-        ("model/config.json", "", ""),
-        (".netrc", "", "a file for passwords"),
-        (".git/index", "*.csv", "part of a Git repository, whose history may have data"),
-        (".git/index", ".git", ""),
+        ("prod.env", "!p*", "a file for passwords"),
+        ("example.env", "!e*", ""),
+        ("home/.aws/credentials", "!home", "a file for passwords"),
+        (".docker/config.json", "!.docker", "a file for passwords"),
+        ("kaggle.json", "!*.json", "a file for passwords"),
+        ("model/config.json", "!model", ""),
+        (".netrc", "!.*", "a file for passwords"),
+        (".git/index", "!.*", "part of a Git repository, whose history may have data"),
         (".git/index", "!.git", ""),
     ],
 )
-def test_data_stays_out_unless_the_user_names_it(tmp_path: Path, name: str, ignored: str, kind: str) -> None:
+def test_a_broad_line_does_not_publish_private_files(tmp_path: Path, name: str, ignored: str, kind: str) -> None:
     (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-    for path, text in {name: "1,1", "Dockerfile": "COPY . /app", ".containerignore": ignored}.items():
+    for path, text in {name: "1,1", "Dockerfile": "COPY . /app"}.items():
         (tmp_path / path).write_text(text)
+    assert (name in check_folder(tmp_path / "Dockerfile")) == name.endswith(".py")
+    (tmp_path / ".containerignore").write_text(ignored)
     with pytest.raises(CliError, match=f"{name} is {kind}, and") if kind else contextlib.nullcontext():
-        credentials.refuse_in(tmp_path / "Dockerfile", "podman")
+        assert name in check_folder(tmp_path / "Dockerfile")
 
 
-def test_the_built_image_decides_whatever_the_ignore_file_says(
+def test_the_image_is_searched_if_an_option_may_add_files(
     job: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     install_docker(tmp_path, DOCKER)
     job.with_name("patients.csv").write_bytes(b"id,sick\n1,1\n")
-    build = ["build", str(job), "--push", "a.example/b"]
+    build = ["build", str(job), "--push", "a.example/b", f"--build-option=--build-context=more={job.parent}"]
     write_image(tmp_path, {"app/renamed": b"id,sick\n1,1\n"})
     assert run(build) == 2
     assert "patients.csv is a table (copied to /app/renamed)" in capsys.readouterr().err
@@ -359,16 +381,14 @@ def test_a_scripts_sample_goes_into_the_image_but_no_other_table(tmp_path: Path)
     for name in ("sample/rows.csv", "data/rows.csv", "patients.csv"):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text("1,2\n")
-    containerfile, ignore = recipe.write(tmp_path), tmp_path / ".dockerignore"
-    for _ in range(2):
-        credentials.publish_sample(containerfile, "docker", "sample")
-    assert [line for line in ignore.read_text().splitlines() if "!sample" in line] == ["!sample", "!sample/rows.csv"]
-    credentials.refuse_in(containerfile, "docker")
-    with pytest.raises(CliError, match=r"data/rows\.csv is among your data"):
-        credentials.publish_sample(containerfile, "docker", "data/rows.csv")
     (tmp_path / "sample/.env").write_text("TOKEN=1\n")
+    containerfile = recipe.write(tmp_path)
+    assert check_folder(containerfile, "sample") == {"Containerfile", "sample/rows.csv"}
+    with pytest.raises(CliError, match=r"data/rows\.csv is among your data"):
+        check_folder(containerfile, "data/rows.csv")
+    (tmp_path / "sample/prod.env").write_text("TOKEN=1\n")
     with pytest.raises(CliError, match="a file for passwords"):
-        credentials.refuse_in(containerfile, "docker")
+        check_folder(containerfile, "sample")
 
 
 def test_the_manifests_of_a_folder_get_the_same_packages(job: Path, tmp_path: Path) -> None:
@@ -435,33 +455,32 @@ def fetched(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder / "fetched"
 
 
-def listed_results(job: Path) -> list[str]:
-    after_heading = job.with_name(".dockerignore").read_text().partition("# Results of jobs.")[2]
-    return after_heading.splitlines()[1:-1]
+def files_of(folder: Path, name: str) -> set[str]:
+    return {str(path.relative_to(folder)) for path in (folder / name).rglob("*") if path.is_file()}
 
 
 def test_results_are_left_out_by_their_marks(job: Path, fetched: Path, tmp_path: Path, capsys) -> None:
     install_docker(tmp_path, DOCKER)
-    shutil.copytree(fetched, job.parent, dirs_exist_ok=True)
+    got = Path(shutil.copytree(fetched, job.parent / "got"))
     tensors = {"weight": np.zeros(2)}
-    save_file(tensors, job.with_name("model.safetensors"), {"format": "pt"})  # of another program
-    save_file(tensors, job.with_name("initial.safetensors"), {"buffers": "[]", "umbel.initial": "train.py"})
-    job.with_name("report.html").write_text("<!doctype html>\n<title>About Umbel</title>")
+    save_file(tensors, got / "model.safetensors", {"format": "pt"})  # of another program
+    save_file(tensors, got / "initial.safetensors", {"buffers": "[]", "umbel.initial": "train.py"})
+    (got / "report.html").write_text("<!doctype html>\n<title>About Umbel</title>")
+    others = {"got/model.safetensors", "got/initial.safetensors", "got/report.html"}
     ignore = job.with_name(".dockerignore")
-    own = ignore.read_text()
+    ignore.write_text(f"{ignore.read_text()}!got/**\n")
     assert run(["build", str(job), "--base=base"]) == 0
-    assert listed_results(job) == ["a.txt", "about", "weights.bin", "exported"]
-    said = "left out weights.bin, which is a model; the line !weights.bin in .dockerignore lets it in"
-    assert said in capsys.readouterr().out
+    assert built_files(tmp_path) == others
+    assert "got/a.txt, got/about, got/exported/, got/weights.bin" in capsys.readouterr().out
 
-    ignore.write_text(f"!about\n{ignore.read_text()}!exported\n")
-    job.write_text(job.read_text() + "  model: {initial: {from: Checkpoint, uri: ./weights.bin}}\n")
+    ignore.write_text(f"!got/about\n{ignore.read_text()}!got/exported\n")
+    job.write_text(job.read_text() + "  model: {initial: {from: Checkpoint, uri: ./got/weights.bin}}\n")
     assert run(["build", str(job), "--base=base"]) == 0
-    assert listed_results(job) == ["a.txt"]
+    assert built_files(tmp_path) == files_of(job.parent, "got") - {"got/a.txt"}
 
-    job.with_name("a.txt").write_text("no report any more")
+    (got / "a.txt").write_text("no report any more")
     assert run(["build", str(job), "--base=base"]) == 0
-    assert ignore.read_text() == f"!about\n{own}!exported\n"
+    assert built_files(tmp_path) == files_of(job.parent, "got")
 
 
 @pytest.mark.parametrize("was_built", [False, True])
@@ -478,26 +497,26 @@ def test_the_guide_to_comparing_exports_lets_them_into_the_image(
     (command,) = (line[2:] for line in guide.splitlines() if line.endswith("study/.dockerignore"))
     subprocess.run(["/bin/sh", "-c", command], cwd=tmp_path, check=True)
     assert run(["build", str(study), "--base=base"]) == 0
-    assert listed_results(study / "job.yaml") == ["private"]
+    assert built_files(tmp_path) == files_of(study, "old") | files_of(study, "new")
 
 
 def test_manifests_of_any_name_stay_out_of_the_image(job: Path, tmp_path: Path) -> None:
     install_docker(tmp_path, DOCKER)
-    evaluation = job.with_name("test.yaml")
+    evaluation = job.with_name("config.yaml")
     shutil.copy(job, evaluation)
     job.with_name("settings.yaml").write_text("about: FederatedJob\n")
-    job.with_name("notes.txt").write_text("kind: FederatedJob\n")
+    job.with_name("notes.py").write_text("kind: FederatedJob\n")
     assert run(["build", str(evaluation), f"--push={PUSH}"]) == 0
-    assert listed_results(job) == ["test.yaml"]
+    assert built_files(tmp_path) == {"settings.yaml", "notes.py"}
     assert run(["build", str(job), f"--push={PUSH}"]) == 0
-    assert listed_results(job) == ["test.yaml"]
+    assert built_files(tmp_path) == {"settings.yaml", "notes.py"}
     evaluation.write_text(evaluation.read_text().replace("sha256:ab", "sha256:cd"))
     assert is_up_to_date(job, BuildSettings(PUSH))
 
     ignore = job.with_name(".dockerignore")
-    ignore.write_text(ignore.read_text() + "!test.yaml\n")
+    ignore.write_text(ignore.read_text() + "!config.yaml\n")
     assert run(["build", str(job), f"--push={PUSH}"]) == 0
-    assert listed_results(job) == []
+    assert "config.yaml" in built_files(tmp_path)
 
 
 def test_a_read_only_folder_builds_without_its_results(
@@ -528,10 +547,10 @@ def test_a_run_is_left_out_whole_unless_the_job_starts_from_its_model(job: Path,
     install_docker(tmp_path, DOCKER)
     shutil.copytree(fetched.with_name("run"), job.with_name("first"))
     assert run(["build", str(job), "--base=base"]) == 0
-    assert listed_results(job) == ["first"]
+    assert built_files(tmp_path) == set()
     job.write_text(job.read_text() + "  model: {initial: {from: Checkpoint, uri: first/model.safetensors}}\n")
     assert run(["build", str(job), "--base=base"]) == 0
-    assert listed_results(job) == ["first/job.yaml", "first/model.record.json", "first/report.html"]
+    assert built_files(tmp_path) == {"first/model.safetensors"}
 
 
 def test_a_containerfile_that_copies_a_result_by_name_still_builds(job: Path, fetched: Path, tmp_path: Path) -> None:
@@ -540,7 +559,7 @@ def test_a_containerfile_that_copies_a_result_by_name_still_builds(job: Path, fe
     job.with_name(".dockerignore").unlink()
     job.with_name("Containerfile").write_text("FROM base\nCOPY got /app/\nCOPY got/weights.bin /opt/\n")
     assert run(["build", str(job)]) == 0
-    assert listed_results(job) == ["got/a.txt", "got/about", "got/exported"]
+    assert built_files(tmp_path) == {"got/weights.bin"}
 
 
 @pytest.mark.parametrize("failing", ["build*--tag", "run*probe"])
@@ -551,7 +570,7 @@ def test_code_that_needs_a_result_is_told_how_to_let_it_in(
     failure = f"case $* in {failing}*) echo 'umbel: `initial` has failed: no weights.bin' >&2; exit 1 ;; esac\n"
     install_docker(tmp_path, DOCKER + failure)
     assert run(["build", str(job), "--base=base"]) == 2
-    assert capsys.readouterr().err.endswith("add the line !weights.bin to the ignore file\n")
+    assert capsys.readouterr().err.endswith("add the line !weights.bin to .dockerignore\n")
 
 
 # ---- Whether a build is needed
@@ -585,7 +604,7 @@ def test_only_what_goes_into_the_image_asks_for_another_build(
         lambda job: job.with_name("client.py").write_text("other"),
         lambda job: job.with_name("client.py").chmod(0o755),
         lambda job: job.with_name("client.py").rename(job.with_name("other.py")),
-        lambda job: job.with_name("link").symlink_to("data"),
+        lambda job: job.with_name("link").symlink_to("client.py"),
         lambda job: job.with_name("Containerfile").write_text("FROM base"),
         lambda job: job.with_name(".dockerignore").write_text("**/.*\njob.yaml\ndata\nclient.py\n"),
         lambda job: job.write_text(job.read_text() + "  seed: 5\n"),
@@ -879,15 +898,6 @@ def test_the_imports_of_a_job_with_a_preparation_are_checked(
     errors = capsys.readouterr().err
     assert ("'forgotten'" in errors and "requirements.txt" in errors) == is_missing
     assert ("push" in calls(tmp_path)) != is_missing
-
-
-def test_the_last_rule_of_an_ignore_file_needs_no_newline(tmp_path: Path) -> None:
-    (tmp_path / "Containerfile").write_text("COPY . /app")
-    (tmp_path / ".dockerignore").write_text("scans")
-    save_file({"weight": np.zeros(2)}, tmp_path / "trained", {"buffers": "[]"})
-    results.leave_out(tmp_path / "Containerfile", "docker", "")
-    lines = (tmp_path / ".dockerignore").read_text().splitlines()
-    assert [line for line in lines if not line.startswith("#")] == ["scans", "trained"]
 
 
 def test_staging_keeps_subdirectories_and_prints_no_measurements(tmp_path: Path, monkeypatch, capsys) -> None:

@@ -45,7 +45,7 @@ class SimulatedBuilder:
     def build(self, image: str, containerfile: Path, folder: Path, *_: object) -> None:
         self.full_builds += 1
         shutil.rmtree(self.app, ignore_errors=True)
-        for path in context.list_files(folder, context.read_rules(folder / ".dockerignore")):
+        for path in context.list_files(folder, ()):
             (self.app / path).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(folder / path, self.app / path, follow_symlinks=False)
         for name, content in self.written_by_initial.items():
@@ -119,6 +119,7 @@ def job(tmp_path: Path, builder: SimulatedBuilder) -> Path:
     assert run(["new", str(folder), "--template=numpy"]) == 0
     for name in ("lib/helper.py", "labels.txt", ".git/index"):
         write(folder / name, f"# {name}")
+    write(folder / ".dockerignore", "!*.txt\n!*.pyc\n")
     return folder
 
 
@@ -148,7 +149,7 @@ def test_edits_replace_one_layer_without_an_export(job: Path, builder: Simulated
     write(job / "job.yaml", "  seed: 5\n")
     for _ in range(2):
         assert edit_and_build(job) == 0
-    assert (builder.full_builds, builder.exports, len(builder.images[IMAGE])) == (1, 1, 3)
+    assert (builder.full_builds, builder.exports, len(builder.images[IMAGE])) == (1, 0, 3)
     code = builder.images[IMAGE][-1]
     assert code["app/client.py"] == (job / "client.py").read_bytes()
     assert "app/lib/renamed.py" in code
@@ -165,7 +166,7 @@ CHANGES: dict[str, Callable[[Path, SimulatedBuilder], object]] = {
     "requirements": lambda job, _: write(job / "requirements.txt", "timm\n"),
     "extras": lambda job, _: write(job / "job.yaml", "  tracking: {tensorboard: 's3://bucket/runs'}\n"),
     "Containerfile": lambda job, _: write(job / "Containerfile", "ENV A=1\n"),
-    "ignore file": lambda job, _: write(job / ".dockerignore", "notes\n"),
+    "ignore file": lambda job, _: write(job / ".dockerignore", "labels.txt\n"),
     "base": lambda _, builder: builder.images.update(base=[{"bin/python": b"3.14"}]),
     "pruned": lambda _, builder: [builder.images.pop(name) for name in list(builder.images) if "without" in name],
     "damaged cache": lambda *_: damage_cache("foundation"),
@@ -254,11 +255,12 @@ def test_an_edit_does_not_undo_a_later_full_build(job: Path, builder: SimulatedB
 def test_a_new_private_file_is_found_in_any_layer(
     job: Path, builder: SimulatedBuilder, capsys: pytest.CaptureFixture[str], copied: str, is_damaged: bool
 ) -> None:
-    assert edit_and_build(job) == 0
+    option = f"--build-option=--build-context=more={job}"
+    assert edit_and_build(job, option) == 0
     shutil.copy(job / copied, job / "patients.csv")
     if is_damaged:
         damage_cache("layer")
-    assert edit_and_build(job) == 2
+    assert run(["build", str(job), "--base=base", option]) == 2
     assert f"patients.csv is a table (copied to /app/{copied})" in capsys.readouterr().err
     assert builder.exports == (2 if is_damaged else 1)
 
