@@ -27,7 +27,6 @@ from umbel.algorithms.scaffold import Scaffold
 from umbel.errors import described, place_of
 from umbel.manifest import strategies
 from umbel.manifest.errors import nearest
-from umbel.manifest.migration import migrate_strategy
 from umbel.tensors.layout import Layout
 
 if TYPE_CHECKING:
@@ -62,6 +61,8 @@ def with_forces(job: FederatedJob) -> FederatedJob:
     name = job.spec.strategy.name
     if name in BUILT_IN:
         return job
+    from umbel.manifest.migration import migrate_strategy  # a client imports this package, but not pydantic
+
     strategy_class = _import_class(name)
     forces = _forces_of(strategy_class)
     job = migrate_strategy(job, _base_of(strategy_class), {*forces, *strategy_class.defaults})
