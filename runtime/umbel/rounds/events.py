@@ -49,7 +49,7 @@ class ClientFailed:
 
 
 @value
-class CodeFailed:
+class SiloFailed:
     """The job's code has failed in a member. This comes before the `Declined` or `ClientFailed` that results from it.
 
     Attributes:
@@ -371,7 +371,7 @@ Event = (
     Joined
     | Loading
     | ClientFailed
-    | CodeFailed
+    | SiloFailed
     | Declared
     | Left
     | Leaving

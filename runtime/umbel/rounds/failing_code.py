@@ -43,7 +43,7 @@ class FailingCode:
         is_robust = any(strategies.has(spec.strategy.name, trait) for trait in ROBUST)
         return not (self._settings.has_quorum or is_robust or spec.pool or spec.privacy.differential_privacy)
 
-    def note_failure(self, event: ev.CodeFailed) -> do.Finish | None:
+    def note_failure(self, event: ev.SiloFailed) -> do.Finish | None:
         """Returns the job's end, if this failure causes it."""
         code = failure_codes.look_up(event.code)
         if code in failure_codes.OF_UPDATES:
@@ -55,7 +55,7 @@ class FailingCode:
         (self._gave_up if event.during == "start" else self._failed).add(event.silo)
         return _fail(failure_codes.CODE_KEEPS_FAILING) if event.silo in self._left_out else None
 
-    def _count_device(self, event: ev.CodeFailed, code: FailureCode) -> do.Finish | None:
+    def _count_device(self, event: ev.SiloFailed, code: FailureCode) -> do.Finish | None:
         if event.during == "start":  # a device that is restarted again and again may have a new name each time
             return None
         devices = self._devices.setdefault(event.during, defaultdict(set))[code]

@@ -38,7 +38,7 @@ def handle(state: State, event: ev.Event) -> None:
             state.membership.begin_loading(event.silo, state.now)
         case ev.ClientFailed():
             state.membership.give_up(event.silo)
-        case ev.CodeFailed():
+        case ev.SiloFailed():
             _on_code_failed(state, event)
         case ev.Declared():
             state.membership.declare(event.silo, event.session, event.examples)
@@ -159,7 +159,7 @@ def _send_open_task(state: State, event: ev.Joined, *, was_expected: bool) -> No
         state.membership.note_restart(silo)
 
 
-def _on_code_failed(state: State, event: ev.CodeFailed) -> None:
+def _on_code_failed(state: State, event: ev.SiloFailed) -> None:
     state.end = state.end or state.failing_code.note_failure(event)
     _refuse_commit_without_failing_silos(state)
 
@@ -262,7 +262,7 @@ def _on_update_spoiled(state: State, event: ev.UpdateSpoiled) -> None:
         state.membership.confirm_task(event.silo)
         attempt.finish(event.silo, MemberProgress.REJECTED, event.reason)
         if code := failure_codes.BY_REJECTION.get(event.reason):
-            _on_code_failed(state, ev.CodeFailed(event.silo, code.name, "training"))
+            _on_code_failed(state, ev.SiloFailed(event.silo, code.name, "training"))
 
 
 def _on_declined(state: State, event: ev.Declined) -> None:

@@ -173,7 +173,7 @@ class AnswerHandler:
         if fault.failure is not None:
             self._silos.failed(silo, kind, fault.failure)
             if kind == TRAINING and not fault.after_loop:
-                self._feed(ev.CodeFailed(silo, fault.failure.code, "training"))
+                self._feed(ev.SiloFailed(silo, fault.failure.code, "training"))
         return FAILED_AFTER_LOOP if fault.after_loop and kind == TRAINING else "DECLINE_ERROR"
 
     def _report_rejection(self, silo: str, what: str, fault: str) -> None:

@@ -27,13 +27,13 @@ def test_one_listed_silo_fails_the_job_and_the_open_round_is_not_committed() -> 
     play = Play()
     play.join_all()
     play.updates("s0", "s1", "s2")
-    end = only(play.tell(ev.CodeFailed("s3", CODE.name, "training")), do.Finish)
+    end = only(play.tell(ev.SiloFailed("s3", CODE.name, "training")), do.Finish)
     assert (end.outcome, end.reason, end.message) == ("Failed", CODE.name, CODE.message)
     assert not of(play.done, do.Commit)
 
 
 def test_a_code_of_a_later_release_fails_the_job_and_is_not_repeated() -> None:
-    end = only(Play().tell(ev.CodeFailed("s3", "patient 4711", "start")), do.Finish)
+    end = only(Play().tell(ev.SiloFailed("s3", "patient 4711", "start")), do.Finish)
     assert end.reason == "WrongResult"
     assert "4711" not in end.message
 
@@ -45,7 +45,7 @@ def test_a_pool_fails_only_if_a_quorum_of_devices_reports_a_code_while_none_deli
     failing = FailingCode(pool, RoundSettings(pool, SavedState()))
 
     def fails(device: str) -> bool:
-        return failing.note_failure(ev.CodeFailed(device, CODE.name, "training")) is not None
+        return failing.note_failure(ev.SiloFailed(device, CODE.name, "training")) is not None
 
     assert not any(fails("a") for _ in range(5))
     failing.note_update("b")
@@ -67,7 +67,7 @@ def started(total: int = 9, quorum: int | None = None, **spec: Any) -> Play:
 
 
 def fail_training(play: Play, code: str = "") -> None:
-    play.tell(ev.CodeFailed("s3", code, "training"))
+    play.tell(ev.SiloFailed("s3", code, "training"))
     play.decline("s3")
 
 
@@ -117,7 +117,7 @@ def test_no_second_round_in_a_row_is_committed_without_a_failing_silo() -> None:
 
 def test_a_failing_silo_that_is_removed_from_the_job_no_longer_counts() -> None:
     play = started()
-    play.tell(ev.CodeFailed("s3", "", "start"))
+    play.tell(ev.SiloFailed("s3", "", "start"))
     commit_without_s3(play)
     play.tell(ev.MembersChanged(frozenset(OTHERS)))
     play.updates(*OTHERS)
@@ -144,7 +144,7 @@ def test_a_silo_that_has_given_up_counts_and_an_absent_silo_does_not(gives_up: b
     play = started()
     play.leave("s3")
     if gives_up:
-        play.tell(ev.CodeFailed("s3", "", "start"))
+        play.tell(ev.SiloFailed("s3", "", "start"))
     for _ in range(3):
         while play.phase == "Gathering":
             play.wait(10)

@@ -38,7 +38,7 @@ async def run(code: UserCode, welcome: pb.Welcome, fetch: Callable[[], Awaitable
     ``fetch`` gets the first model. Raises CodeFault if the code fails, and what `UserCode.join` and ``fetch`` raise.
     """
     log.info("preflight: trying the client's code")
-    trial = Trial(code, welcome, fetch)
+    trial = PreflightTrial(code, welcome, fetch)
     try:
         await trial.check()
     except asyncio.CancelledError:  # the client ends, and must not wait for the call
@@ -57,7 +57,7 @@ def remove_files(code: UserCode) -> None:
         shutil.rmtree(folder / TRIAL, ignore_errors=True)
 
 
-class Trial:
+class PreflightTrial:
     """The calls of the user's code in one preflight."""
 
     def __init__(self, code: UserCode, welcome: pb.Welcome, fetch: Callable[[], Awaitable[None]]) -> None:

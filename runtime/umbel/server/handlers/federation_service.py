@@ -145,6 +145,6 @@ class FederationService:
         """Fails the job for a client that does not check its plain numbers itself, as one in another language."""
         failure = Failure(CODE, code=METRIC_NOT_POOLED.name)
         self._sessions.silos.failed(silo, EVALUATION, failure)
-        self._driver.feed(ev.CodeFailed(silo, failure.code, "evaluation"))
+        self._driver.feed(ev.SiloFailed(silo, failure.code, "evaluation"))
         self._driver.feed(ev.Declined(silo, report.round, report.attempt, evaluation=True, reason="DECLINE_ERROR"))
         return messages.ack("REJECTED", "MALFORMED")

@@ -186,7 +186,7 @@ class TrainingSession(MemberSession):
         if self._sessions.fleet and not self._driver.finished.is_set():
             self._sessions.fleet.faults.note_connection(failed=failure.reason)
         if failure.reason != POLICY:
-            self._driver.feed(ev.CodeFailed(self._silo, failure.code, "start"))
+            self._driver.feed(ev.SiloFailed(self._silo, failure.code, "start"))
         self._driver.preflights.gave_up(self._silo, failure.reason)
         self._sessions.handover.gave_up(self._silo)
         self._driver.feed(ev.ClientFailed(self._silo))
@@ -257,7 +257,7 @@ class TrainingSession(MemberSession):
             self._sessions.silos.failed(self._silo, kind, failure)
             reason = failure.reason if failure.reason in (MEMORY, DATA) else reason
         if failure and failure.reason != POLICY and (failure.code or not decline.after_loop):
-            self._driver.feed(ev.CodeFailed(self._silo, failure.code, "evaluation" if evaluation else "training"))
+            self._driver.feed(ev.SiloFailed(self._silo, failure.code, "evaluation" if evaluation else "training"))
         if decline.after_loop and not evaluation:
             reason = FAILED_AFTER_LOOP
         if decline.late_report and decline.reason == pb.DECLINE_DONE and not evaluation:
