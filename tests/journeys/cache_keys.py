@@ -13,7 +13,7 @@ from .table import Object
 
 SOURCES = [CHECKOUT / "runtime", CODE]
 # These fields do not affect an image. Every other field is part of its key.
-RUN_TIME_FIELDS = ("silos", "rounds", "evaluation", "compression", "privacy", "continueFrom")
+RUN_TIME_FIELDS = ("preflight", "silos", "rounds", "evaluation", "compression", "privacy", "continueFrom")
 
 
 def image_key(manifest: Object) -> str:

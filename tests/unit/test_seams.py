@@ -16,6 +16,7 @@ ROOT = Path(__file__).parents[2]
 
 MAY_NAME_STRATEGIES = {
     "manifest/strategies.py": "the list of the built-in strategies",
+    "manifest/migration.py": "their parameters' earlier defaults",
     "frameworks/flower/support.py": "the list of their equivalents in Flower",
     "conformance/scenario.py": "plays a server that sends a FedProx task",
 }
@@ -33,6 +34,9 @@ MAY_ASK_FOR_MASKS = {
     "rounds/state.py": "the round engine is told whether a sum has to be unmasked",
     "rounds/transitions.py": "the round engine waits for the unmasking",
     "rounds/queued_silos.py": "masks need the silos connected at the same time, so no round is held",
+    "rounds/held_evaluations.py": "for the same reason, an evaluation is repeated instead of being held",
+    "simulation/scripted_silos.py": "under masks, a script's closing round follows any change of its weights",
+    "server/storage/earlier_job.py": "a round that was unmasked cannot be repeated",
     "rounds/view.py": "says so while silos are queued",
     "rounds/evaluation_attempt.py": "tracks the silos of an evaluation's secure sum",
     "rounds/judging.py": "explains why an evaluation's secure sum has failed",

@@ -137,7 +137,7 @@ def test_a_deciding_metric_that_no_silo_reports(
     (tmp_path / f"from_{first_round}.py").write_text(code)
     job = federated_job(
         app={"client": f"from_{first_round}:app"},
-        metrics=[{"name": "error", "better": "Lower"}],
+        metrics=[{"name": "error", "better": "Lower", "mean": True}],
         model={"keep": {"metric": "error"}},
         rounds={"total": 3, "stopWhen": {"metric": "error", "atMost": 0}},
     )

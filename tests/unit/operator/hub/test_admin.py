@@ -66,7 +66,7 @@ async def test_all_instructions_arrive(tmp_path: Path) -> None:
         # A member may come in at once, so that its settings have to be there.
         assert listener.heard == [("set_keys", {}), *EARLIER[:-1], SETTINGS, STARTING, EARLIER[-1], REQUEUING, QUEUED]
         await admin.send(address, "digits", "default", replace(INSTRUCTIONS, crashed=frozenset({"a"})))
-        assert listener.heard[-2:] == [("note_crashed", frozenset({"a"})), QUEUED]
+        assert listener.heard[-2:] == [QUEUED, ("note_crashed", frozenset({"a"}))]
 
 
 async def test_a_server_of_an_earlier_version_gets_what_it_knows(

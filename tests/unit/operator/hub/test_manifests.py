@@ -304,8 +304,9 @@ def test_the_model_volumes_name_contains_the_jobs_uid() -> None:
 def test_the_servers_manifest_contains_all_defaults() -> None:
     read = json.loads(resolved_manifest(job()))
     assert resolve(parse(read)) == job()
-    assert read["spec"]["evaluation"]["timeoutSeconds"] == 600
-    assert "timeoutSeconds" not in read["spec"]["rounds"], "a timeout that is set means something else"
+    assert read["spec"]["rounds"]["graceSeconds"] == 60
+    for section in ("rounds", "evaluation"):
+        assert "timeoutSeconds" not in read["spec"][section], "a timeout that is set is never extended"
     assert read["metadata"] == {"name": "digits", "namespace": "default"}
 
 
