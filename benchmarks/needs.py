@@ -27,6 +27,7 @@ from umbel.sizing.job import job_needs
 
 SILOS = ("a", "b", "c")
 MANY_SILOS = (*SILOS, "d", "e", "f")  # for which a server with a limit takes more buffers
+ONE_UPDATE = {"minCohort": 1, "allowSmallCohort": True, "allowIndividualRelease": True}
 CASES: dict[str, dict[str, Any]] = {
     "FedAvg": {},
     "FedAdam": {"strategy": "{name: FedAdam}"},
@@ -35,7 +36,7 @@ CASES: dict[str, dict[str, Any]] = {
     "BFloat16": {"compression": "BFloat16"},
     "Int8": {"compression": "Int8"},
     "Int4": {"spec": {"compression": {"updates": "Int4", "model": "Int4"}}},
-    "TopK": {"spec": {"compression": {"updates": "TopK"}}},
+    "TopK": {"spec": {"compression": {"updates": "TopK"}, "privacy": ONE_UPDATE}},
     "masks": {"masks": "Quorum"},
     "spool": {"spec": {"server": {"spool": "Encrypted"}}},
     "ranks": {"ranks": 2},

@@ -3171,7 +3171,8 @@ spec:
                         this one with spec.continueFrom
                       reason: FieldValueForbidden
                   allowIndividualRelease:
-                    description: Permits strategies that look at single updates, such as Median and Krum.
+                    description: Permits strategies that look at single updates, such as Median and Krum,
+                      and TopK compression.
                     type: boolean
                     default: false
                     x-kubernetes-validations:

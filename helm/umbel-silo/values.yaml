@@ -34,8 +34,9 @@ site: {}
   # policy.maxClients: How many clients run in this silo at once. Other jobs wait for their turn. Default: no limit.
   # policy.pauseAfterSeconds: A client that has had no task for this long exits, which frees its allocation, pod or
   #   GPU. The agent starts it again when the job has work for it. Default: clients do not pause.
-  # policy.privacy.minCohort: Minimum spec.privacy.minCohort that a job must have. Default: 0
-  # policy.privacy.minExamples: Minimum spec.privacy.minExamples that a job must have. Default: 0
+  # policy.privacy.minCohort: Minimum spec.privacy.minCohort that a job must have. TopK, and strategies that look at
+  #   single updates, count as 1. Default: 2
+  # policy.privacy.minExamples: Minimum spec.privacy.minExamples that a job must have. Default: 11
   # policy.privacy.allowRulesOnSum: Allow analyses with rulesApplyTo: Sum. The silo then contributes even fewer rows
   #   than minExamples, and trusts the hub to apply the thresholds to the sum. Default: false
   # policy.privacy.allowResultsBySilo: Allow jobs with spec.results.bySilo. Whoever can read their results then sees

@@ -35,9 +35,15 @@ Object = dict[str, Any]
 
 
 def unasked(*images: str) -> Object:
-    """A policy under which jobs with these images run without anybody's approval."""
+    """A policy under which jobs with these images run without anybody's approval, even in a single silo."""
     everything = {key: ["*"] for key in ("clients", "namespaces", "jobs")}
-    return {"approval": "Auto", "requireDigest": False, "images": list(images), **everything}
+    return {
+        "approval": "Auto",
+        "requireDigest": False,
+        "images": list(images),
+        "privacy": {"minCohort": 1},
+        **everything,
+    }
 
 
 def only(*silos: str) -> Object:

@@ -163,7 +163,7 @@ POLICY = {
         "with_lora.py {data} *",
         "validation.py {data}",
     ],
-    "privacy": {"allowResultsBySilo": True},
+    "privacy": {"allowResultsBySilo": True, "minCohort": 1, "minExamples": 1},
 }
 OFFER = {"columns": ["x", "z"], "allowRoundedResults": True}
 

@@ -36,6 +36,7 @@ def test_encoded_updates_give_the_model_that_a_simulation_gives(
     compression = {"updates": updates, "model": model}
     job["spec"] |= {"silos": silos, "compression": compression, "server": {"transports": [transport]}}
     job["spec"]["rounds"]["total"] = 2
+    job["spec"].setdefault("privacy", {})["allowIndividualRelease"] = updates == "TopK"
     (tmp_path / "job.yaml").write_text(yaml.safe_dump(job))
     real = umbel.run(tmp_path / "job.yaml", out=tmp_path / "real", quiet=True)
     virtual = umbel.simulate(tmp_path / "job.yaml", out=tmp_path / "virtual", quiet=True)

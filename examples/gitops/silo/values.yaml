@@ -10,5 +10,6 @@ site:
   policy:
     images: ["registry.example.org/fl/*"]
     approvedRequests: []
+    privacy: {minCohort: 1}       # remove this line once jobs have several silos
   datasets:
     digits-1-of-10: {}

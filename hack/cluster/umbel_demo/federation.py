@@ -56,7 +56,7 @@ def site_file(registry: Registry, silo: str, table: str) -> Object:
     dataset = {"volumeClaim": "tables", "subPath": TABLE, "table": offer}
     return {
         "silo": silo,
-        "policy": policy | anything | {"shareExceptions": True, "privacy": {"minExamples": 11}},
+        "policy": policy | anything | {"shareExceptions": True},
         "datasets": {silo.replace("silo", "season"): dataset},
         **({"pods": {"imagePullSecrets": [PULL_SECRET]}} if registry.login else {}),
     }

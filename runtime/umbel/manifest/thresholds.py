@@ -17,7 +17,7 @@ TRUSTS_THE_HUB = (
 )
 CHECKS_OFF = (
     "This analysis has switched the disclosure checks off, with minExamples: 1. Its results can show one patient's "
-    "values to everyone who reads them. With policy.privacy.minExamples: 11, this silo would refuse it."
+    "values to everyone who reads them. With the default policy.privacy.minExamples, this silo would refuse it."
 )
 
 

@@ -23,7 +23,6 @@ class TestRisks:
             ({"spec__privacy": {"minCohort": 2, "allowSmallCohort": True}}, "spec.privacy.minCohort"),
             ({"spec__privacy__minExamples": 10}, "spec.privacy.minExamples"),
             ({"spec__privacy__allowIndividualRelease": True}, "spec.privacy.allowIndividualRelease"),
-            ({"spec__compression": {"updates": "TopK"}}, "spec.compression.updates"),
             ({"spec__strategy__name": "APFL"}, "spec.strategy.name"),
             ({"spec__rounds__quorum": 5}, "spec.rounds.quorum"),
             ({"spec__rounds__graceSeconds": 301}, "spec.rounds.graceSeconds"),

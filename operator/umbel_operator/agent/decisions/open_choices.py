@@ -44,9 +44,9 @@ def _choices_without_approval(site: SiteFile) -> Iterator[OpenChoice]:
             yield OpenChoice(f"policy.{name}", f"any {'client module' if name == 'clients' else name[:-1]}")
     if any("*" in pattern for pattern in policy.scripts):
         yield OpenChoice("policy.scripts", "a script's arguments")
-    if not policy.privacy.min_cohort:
+    if policy.privacy.min_cohort <= 1:
         yield OpenChoice("policy.privacy.minCohort", "the minimum number of silos behind a released value")
-    if not policy.privacy.min_examples:
+    if policy.privacy.min_examples <= 1:
         yield OpenChoice("policy.privacy.minExamples", "the minimum number of examples behind a released value")
     yield from _resources(site)
     open_to_all = [name for name, dataset in site.datasets.items() if dataset.namespaces == dataset.jobs == EVERY]

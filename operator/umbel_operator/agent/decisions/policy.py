@@ -69,7 +69,8 @@ WORDS = {
     SINGLE_TASK_ONLY: f"the silo runs a client as one pod; request one node, and at most {MAX_POD_TASKS} tasks",
     TOO_LONG: "the job may run longer than the silo's policy allows (spec.activeDeadlineSeconds)",
     TIME_USED_UP: "the client has reached the time limit per job in the silo's policy",
-    PRIVACY_TOO_WEAK: "the silo's policy requires stronger spec.privacy, or stricter thresholds in spec.analysis",
+    PRIVACY_TOO_WEAK: "the silo's policy requires stronger spec.privacy, or stricter thresholds in spec.analysis"
+    " (see policy.privacy and the dataset's budget in its site file)",
     INVALID_TERMS: "the agent does not understand the job's terms, or they contradict the rest of its request",
     PEERS_NOT_PINNED: "the job's silos do not match the keys pinned in the silo's policy",
     ANALYSIS_NOT_ALLOWED: "the silo does not offer all of the analysis's columns, or does not allow its trees or rules"
@@ -141,20 +142,22 @@ def decide(client: FederatedClient, site: SiteFile, answers: Answers) -> Decisio
     script = ScriptCommand.of(client.client)
     if client.silo != site.silo:
         return Decision(OTHER_SILO, f"{client.silo} is not {site.silo}")
-    for reason, text, patterns in (
-        (NAMESPACE_NOT_ALLOWED, job.namespace, policy.namespaces),
-        (JOB_NOT_ALLOWED, job.name, policy.jobs),
-        (IMAGE_NOT_ALLOWED, client.image, policy.images),
+    for reason, text, setting, patterns in (
+        (NAMESPACE_NOT_ALLOWED, job.namespace, "namespaces", policy.namespaces),
+        (JOB_NOT_ALLOWED, job.name, "jobs", policy.jobs),
+        (IMAGE_NOT_ALLOWED, client.image, "images", policy.images),
     ):
         if not _matches(text, patterns):
-            return Decision(reason, f"{text} is none of {', '.join(patterns) or 'nothing'}")
+            return Decision(reason, _none_of(text, patterns, setting))
     if not _allows_code(client, site):
         text, patterns = (script.filled().line, policy.scripts) if script else (client.client, policy.clients)
-        return Decision(CLIENT_NOT_ALLOWED, f"{text} is none of {', '.join(patterns) or 'nothing'}")
+        return Decision(CLIENT_NOT_ALLOWED, _none_of(text, patterns, "scripts" if script else "clients"))
     if client.algorithm and not _matches(client.algorithm, policy.algorithms):  # in a request that was stored earlier
         return Decision(CLIENT_NOT_ALLOWED, f"{client.algorithm} is not in policy.algorithms")
     if policy.require_digest and not _IMAGE_DIGEST.search(client.image):
-        return Decision(IMAGE_NOT_PINNED, f"{client.image} is not named by digest, so its content can change")
+        return Decision(
+            IMAGE_NOT_PINNED, f"{client.image} is not named by digest, so its content can change (policy.requireDigest)"
+        )
     # Each check returns a refusal, or None. The later ones rely on a known dataset and on valid terms.
     for check in (
         _check_server,
@@ -173,6 +176,10 @@ def decide(client: FederatedClient, site: SiteFile, answers: Answers) -> Decisio
 
 
 _IMAGE_DIGEST = re.compile(r"@sha256:[0-9a-f]{64}$")
+
+
+def _none_of(text: str, patterns: Iterable[str], setting: str) -> str:
+    return f"{text} is none of {', '.join(patterns) or 'nothing'} (policy.{setting})"
 
 
 def allows_image(site: SiteFile, image: str) -> bool:
@@ -249,18 +256,26 @@ def _check_resources(client: FederatedClient, site: SiteFile) -> Decision | None
     except ValueError as error:
         return Decision(INVALID, f"resources: {error}")
     if exceeded is not None:
-        return Decision(OVER_CEILING, f"{exceeded}: at most {site.pods.ceilings[exceeded]}")
+        return Decision(OVER_CEILING, f"{exceeded}: at most {site.pods.ceilings[exceeded]} (pods.ceilings)")
     return None
 
 
 def _check_deadline_and_minimums(client: FederatedClient, site: SiteFile) -> Decision | None:
     policy = site.policy
     if policy.max_seconds is not None and client.deadline > policy.max_seconds:
-        return Decision(TOO_LONG, f"{client.deadline} s, at most {policy.max_seconds}")
-    for name, least in (("minCohort", policy.privacy.min_cohort), ("minExamples", policy.privacy.min_examples)):
-        if client.privacy.get(name, 0) < least:
-            return Decision(PRIVACY_TOO_WEAK, f"{name} {client.privacy.get(name, 0)}, at least {least}")
+        return Decision(TOO_LONG, f"{client.deadline} s, at most {policy.max_seconds} (policy.maxSeconds)")
+    for name, attribute in (("minCohort", "min_cohort"), ("minExamples", "min_examples")):
+        asked = client.privacy.get(name, 0)
+        least = getattr(policy.privacy, attribute)
+        if asked < least and (policy.privacy.is_set(attribute) or not client.predates_upgrade):
+            return _too_weak(name, asked, least)
     return None
+
+
+def _too_weak(name: str, asked: int, least: int) -> Decision:
+    return Decision(
+        PRIVACY_TOO_WEAK, f"{name} {asked}, at least {least}; to allow it, set policy.privacy.{name}: {asked}"
+    )
 
 
 def _check_terms(client: FederatedClient, site: SiteFile) -> Decision | None:
@@ -278,10 +293,13 @@ def _check_terms(client: FederatedClient, site: SiteFile) -> Decision | None:
     noise = None if terms is None else terms.noise
     if job_terms.LEVELS.index(level) < job_terms.LEVELS.index(required.secure_aggregation or ""):
         return Decision(
-            PRIVACY_TOO_WEAK, f"secureAggregation {level or 'none'}, at least {required.secure_aggregation}"
+            PRIVACY_TOO_WEAK,
+            f"secureAggregation {level or 'none'}, at least {required.secure_aggregation} in policy.privacy",
         )
     if budget is not None and (noise is None or not budget.accepts(noise.unit)):
-        return Decision(PRIVACY_TOO_WEAK, f"{client.dataset} needs differentialPrivacy with unit {budget.unit}")
+        return Decision(
+            PRIVACY_TOO_WEAK, f"datasets.{client.dataset}.budget needs differentialPrivacy with unit {budget.unit}"
+        )
     if terms is not None and terms.by_silo and not required.allow_results_by_silo:
         return Decision(BY_SILO_NOT_ALLOWED, "spec.results.bySilo needs policy.privacy.allowResultsBySilo")
     if terms is not None and required.pins is not None:
@@ -301,7 +319,7 @@ def _check_preparation(client: FederatedClient, site: SiteFile) -> Decision | No
     module = terms.of_preparation().client
     if module == USUAL_APP["client"] or _matches(module, site.policy.clients):
         return None
-    return Decision(CLIENT_NOT_ALLOWED, f"{module} is none of {', '.join(site.policy.clients) or 'nothing'}")
+    return Decision(CLIENT_NOT_ALLOWED, _none_of(module, site.policy.clients, "clients"))
 
 
 def _check_analysis(client: FederatedClient, site: SiteFile) -> Decision | None:
@@ -315,7 +333,7 @@ def _check_analysis(client: FederatedClient, site: SiteFile) -> Decision | None:
     if rules_on_sum(terms) and not required.allow_rules_on_sum:
         return Decision(PRIVACY_TOO_WEAK, "rulesApplyTo Sum needs policy.privacy.allowRulesOnSum")
     if silo_minimum(terms) < required.min_silo_rows:
-        return Decision(PRIVACY_TOO_WEAK, f"minSiloRows {silo_minimum(terms)}, at least {required.min_silo_rows}")
+        return _too_weak("minSiloRows", silo_minimum(terms), required.min_silo_rows)
     table = site.datasets[client.dataset].table
     if table is not None and table.allow_exact_results is None and client.predates_upgrade:
         table = table.model_copy(update={"allow_exact_results": True})

@@ -25,9 +25,15 @@ class PrivacyMinimum(Part):
     """The minimum that a job must declare in its spec.privacy."""
 
     min_cohort: Integer = Field(
-        default=0, ge=0, le=1000, description="Minimum spec.privacy.minCohort that a job must have."
+        default=2,
+        ge=0,
+        le=1000,
+        description="Minimum spec.privacy.minCohort that a job must have. TopK, and strategies that look at single "
+        "updates, count as 1.",
     )
-    min_examples: Integer = Field(default=0, ge=0, description="Minimum spec.privacy.minExamples that a job must have.")
+    min_examples: Integer = Field(
+        default=11, ge=0, description="Minimum spec.privacy.minExamples that a job must have."
+    )
     allow_rules_on_sum: Flag = Field(
         default=False,
         description="Allow analyses with rulesApplyTo: Sum. The silo then contributes even fewer rows than "

@@ -30,8 +30,6 @@ policy:
   scripts: ["*"]
   # If a job's code raises, its author learns the exception's type, file and line, but not its message.
   shareExceptions: true
-  # A job is refused unless it asks for at least this many examples behind each value that it releases.
-  privacy: {{minExamples: 11}}
   # Jobs and trials take turns.
   maxClients: 1
 # Jobs ask for a dataset by its name, and can read but not change it.

@@ -7,6 +7,7 @@ from typing import Any
 
 from umbel.job import FederatedJob
 from umbel.job import Silo as Participant
+from umbel.manifest.migration import is_new
 from umbel.manifest.strategies import SINGLE_UPDATES
 from umbel.wire.pki import server_name
 from umbel_operator import names
@@ -104,10 +105,12 @@ def _app(manifest: FederatedJob, participant: Participant) -> AppModel:
 
 
 def _privacy(manifest: FederatedJob) -> PrivacyModel:
-    privacy = manifest.spec.privacy
+    spec = manifest.spec
+    privacy = spec.privacy
+    # These jobs may publish values of one silo's update, which a silo's policy can refuse.
+    shows_one_silo = spec.strategy.name in SINGLE_UPDATES or (spec.compression.updates == "TopK" and is_new(manifest))
     return PrivacyModel.model_construct(
-        # These strategies may publish the update of one silo, which a silo's policy can refuse.
-        min_cohort=1 if manifest.spec.strategy.name in SINGLE_UPDATES else privacy.min_cohort,
+        min_cohort=1 if shows_one_silo else privacy.min_cohort,
         min_examples=privacy.min_examples,
         **_given(allow_individual_release=privacy.allow_individual_release),
     )

@@ -40,6 +40,8 @@ def check(job: FederatedJob, *, simulated: bool = False) -> list[Fault]:
     """Returns every fault of a manifest whose fields are valid by themselves."""
     spec = job.spec
     checks = (*CHECKS, *CHECKS_OF_NEW_JOBS) if is_new(job) else CHECKS
+    if is_new(job) and not simulated:
+        checks = (*checks, _sparse_updates)
     return [*(fault for faults in checks for fault in faults(spec)), *_strategy(spec, simulated=simulated)]
 
 
@@ -303,6 +305,12 @@ def _subgroups(spec: Spec) -> Iterator[Fault]:
         yield Fault(path, f"lists the level {MISSING}, which every variable has anyway", "remove it")
     if any(len(set(levels)) < len(levels) for levels in subgroups.values()):
         yield Fault(path, "lists a level twice", "list it once")
+
+
+def _sparse_updates(spec: Spec) -> Iterator[Fault]:
+    if spec.compression.updates == "TopK" and not spec.privacy.allow_individual_release:
+        fault = "with TopK, silos send different values, so a change in the model can be one silo's own"
+        yield Fault("spec.compression.updates", fault, "use Int8, or set spec.privacy.allowIndividualRelease: true")
 
 
 def _twice(path: str, names: Iterable[str]) -> Iterator[Fault]:

@@ -115,9 +115,6 @@ def _trim(spec: Spec) -> Iterator[Risk]:
 
 
 def _compression(spec: Spec) -> Iterator[Risk]:
-    if spec.compression.updates == "TopK" and not spec.privacy.allow_individual_release:
-        reason = "silos send different values, so a change in the model can be one silo's own"
-        yield Risk("spec.compression.updates", f"TopK weakens spec.privacy.minCohort: {reason}; Int8 does not")
     selects = "model.keep" if spec.model.keep else "rounds.stopWhen" if spec.rounds.stop_when.metric else None
     if selects and spec.compression.model not in ("None", "Int4") and spec.evaluation.every_rounds == 1:
         reason = f"spec.{selects} needs the metrics of the exact model, so each evaluated one is sent whole"

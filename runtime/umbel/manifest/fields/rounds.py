@@ -239,7 +239,8 @@ class Privacy(Part):
         default=False, description="Permits minCohort below 3, and below 100 with spec.pool."
     )
     allow_individual_release: Flag = Field(
-        default=False, description="Permits strategies that look at single updates, such as Median and Krum."
+        default=False,
+        description="Permits strategies that look at single updates, such as Median and Krum, and TopK compression.",
     )
     secure_aggregation: Literal["Quorum", "Everyone"] | None = Field(
         default=None,

@@ -42,7 +42,6 @@ def test_names_and_paths_stay_text(name: str, folder: str, tmp_path: Path) -> No
             "images": [IMAGES, "*"],
             "scripts": ["*"],
             "shareExceptions": True,
-            "privacy": {"minExamples": 11},
             "maxClients": 1,
         },
         "datasets": {name: {"path": f"{tmp_path}/{folder}"}},

@@ -62,7 +62,7 @@ def test_ceilings_limit_the_total_of_all_tasks_and_nodes(
     found = decide(asking(**limits), slurm(**ceilings), {})
     assert found.allowed == (over is None)
     if over is not None:
-        assert (found.reason, found.detail) == (OVER_CEILING, f"{over}: at most {ceilings[over]}")
+        assert (found.reason, found.detail) == (OVER_CEILING, f"{over}: at most {ceilings[over]} (pods.ceilings)")
 
 
 def test_without_tasks_none_are_counted() -> None:

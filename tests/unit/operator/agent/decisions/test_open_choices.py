@@ -16,7 +16,7 @@ from umbel_operator.cli.at_silo.agent_check import check_command
 
 OPEN: dict[str, Any] = {
     "silo": "hospital-a",
-    "policy": {**UNASKED, "images": ["*"], "requireDigest": False},
+    "policy": {**UNASKED, "images": ["*"], "requireDigest": False, "privacy": {"minCohort": 1, "minExamples": 1}},
     "datasets": {"ct": {}, "mri": None},
 }
 TIGHT: dict[str, Any] = {
@@ -73,8 +73,8 @@ def test_a_ceiling_for_tasks_or_nodes_does_not_limit_devices() -> None:
         ("policy", "namespaces", ["*"], "policy.namespaces"),
         ("policy", "jobs", ["*", "ct"], "policy.jobs"),
         ("policy", "maxSeconds", None, "policy.maxSeconds"),
-        ("policy", "privacy", {"minCohort": 3}, "policy.privacy.minExamples"),
-        ("policy", "privacy", {"minExamples": 3}, "policy.privacy.minCohort"),
+        ("policy", "privacy", {"minExamples": 0}, "policy.privacy.minExamples"),
+        ("policy", "privacy", {"minCohort": 1}, "policy.privacy.minCohort"),
         ("pods", "ceilings", {"memory": "1Gi", "nvidia.com/gpu": "0"}, "pods.ceilings"),
         ("pods", "ceilings", {"cpu": "1", "nvidia.com/gpu": "0"}, "pods.ceilings"),
         ("pods", "ceilings", {"cpu": "1", "memory": "1Gi"}, "pods.ceilings"),

@@ -16,6 +16,7 @@ from umbel_operator.agent.audit import entries
 from umbel_operator.agent.audit.log import Audit
 from umbel_operator.agent.backends.process.backend import ProcessBackend
 from umbel_operator.agent.decisions.policy import ALLOWED, Decision
+from umbel_operator.agent.decisions.policy import decide as policy_decide
 from umbel_operator.agent.loop.decider import Decider
 from umbel_operator.agent.storage.audit_record import AuditRecord
 from umbel_operator.agent.storage.directory import StateDirectory
@@ -68,3 +69,16 @@ def test_a_site_can_withdraw_a_consent_by_removing_it(tmp_path: Path) -> None:
 def test_a_hub_cannot_reuse_the_uid_of_an_accepted_job(tmp_path: Path, earlier: str) -> None:
     accept_under_0_10(tmp_path, client(terms=earlier or None))
     assert decide(tmp_path, client(terms=EXACT.text)) == "AnalysisNotAllowed"
+
+
+@pytest.mark.parametrize(("name", "asked"), [("minCohort", 1), ("minExamples", 10)])
+def test_only_an_accepted_job_is_spared_the_default_thresholds(tmp_path: Path, name: str, asked: int) -> None:
+    least = {"minCohort": 2, "minExamples": 11}
+    weak = client(privacy=least | {name: asked})
+    assert decide(tmp_path, client(privacy=least)) == ALLOWED
+    assert decide(tmp_path, weak, **{name: asked}) == ALLOWED
+    assert decide(tmp_path, weak) == "PrivacyTooWeak"
+    assert f"policy.privacy.{name}: {asked}" in policy_decide(weak, site_file(), {}).detail
+    accept_under_0_10(tmp_path, weak)
+    assert decide(tmp_path, weak) == ALLOWED
+    assert decide(tmp_path, weak, **least) == "PrivacyTooWeak"
