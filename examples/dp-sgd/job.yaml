@@ -9,7 +9,7 @@ spec:
     client: client:app
     config: {batchSize: 240, learningRate: 4}
   privacy:
-    differentialPrivacy: {unit: Example, epsilon: 1, delta: 1.0e-5, clip: 1, accounting: PLD}
+    differentialPrivacy: {unit: Example, epsilon: 1, delta: 1.0e-5, clip: 1}
   rounds:
     total: 10
     timeoutSeconds: 60

@@ -222,7 +222,7 @@ class Case:
         if self.masks == "Everyone":
             del spec["rounds"]["quorum"]
         if self.noise:
-            budget = {"epsilon": problem.EPSILON, "delta": problem.DELTA, "clip": problem.CLIP}
+            budget = {"epsilon": problem.EPSILON, "delta": problem.DELTA, "clip": problem.CLIP, "accounting": "Renyi"}
             spec["privacy"]["differentialPrivacy"] = {"unit": self.noise, **budget}
             spec["metrics"] = [{"name": "accuracy", "min": 0, "max": 1, "better": "Higher"}]
         if self.initial:

@@ -9,6 +9,7 @@ import sys
 from pathlib import Path
 
 from umbel.job import parse, resolve
+from umbel.manifest.migration import DEFAULTS_OF_0_10, migrate
 from umbel.privacy.terms import JobTerms, PrivacyFile
 
 from .releases import taken_from
@@ -39,7 +40,7 @@ def test_only_the_settings_of_that_release_are_taken(tmp_path: Path) -> None:
         silos = [{"name": silo, "dataset": "d"} for silo in "abc"]
         spec = {"app": {"client": "client:app"}, "privacy": {"differentialPrivacy": noise}, "silos": silos}
         job = {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "job"}, "spec": spec}
-        terms = JobTerms.of(resolve(parse(job)))
+        terms = JobTerms.of(resolve(migrate(parse(job), DEFAULTS_OF_0_10)))
         (files / f"{name}.yaml").write_text(json.dumps(job))
         (files / f"{name}.terms").write_text(terms.text)
         (files / f"{name}.json").write_text(PrivacyFile(terms).text)

@@ -160,7 +160,9 @@ def changed_since(stored: Mapping[str, Any], job: FederatedJob, *, continued: bo
 
 def _given(part: Part | None) -> dict[str, Any] | None:
     """Leaves out defaults, so that a field which a later release adds is no change."""
-    return None if part is None else part.model_dump(mode="json", by_alias=True, exclude_defaults=True)
+    return (
+        None if part is None else part.model_dump(mode="json", by_alias=True, exclude_defaults=True, exclude_none=True)
+    )
 
 
 def _dump(job: FederatedJob) -> dict[str, Any]:

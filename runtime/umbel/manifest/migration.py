@@ -40,6 +40,7 @@ CHANGES: Mapping[str, Mapping[str, Any]] = {
         "analysis.steps.glm.robust": False,
         "metrics.mean": True,
         "analysis.precision": Unwritten("Exact"),  # the field `results`
+        "privacy.differentialPrivacy.accounting": Unwritten("Renyi"),
     },
 }
 # The first defaults depend on the strategy. These are the parameters that differed, by built-in strategy.

@@ -143,7 +143,7 @@ ROWS: dict[str, Row] = {
     "privacy.differentialPrivacy.epsilon": Row(2, 1, NOISE, state=True, terms=COVERED),
     "privacy.differentialPrivacy.delta": Row(1e-7, 1e-6, NOISE, state=True, terms=COVERED),
     "privacy.differentialPrivacy.clip": Row(2, 1, NOISE, state=True, terms=COVERED),
-    "privacy.differentialPrivacy.accounting": Row("PLD", beside=NOISE, state=True, terms=COVERED),
+    "privacy.differentialPrivacy.accounting": Row("Renyi", beside=NOISE, state=True, terms=COVERED),
     "privacy.differentialPrivacy.maxParticipations": Row(
         2, beside=MEMBER_NOISE, state=True, terms=COVERED, client={features.COUNTS_PARTICIPATIONS}
     ),

@@ -13,7 +13,9 @@ from scipy.stats import norm
 
 from umbel.client.privacy.protection import Protection
 from umbel.core.example_dp import make_dp_sgd_settings
+from umbel.manifest.changes import state_settings
 from umbel.manifest.checks.risks import risks
+from umbel.manifest.migration import DEFAULTS_OF_0_10, migrate
 from umbel.privacy import pld_accountant
 from umbel.privacy.loss_distribution import Grid, sampled_gaussian
 from umbel.privacy.noise import Noise
@@ -125,7 +127,7 @@ def test_a_schedule_for_a_larger_epsilon_does_not_lower_the_noise(tmp_path: Path
 
 
 def test_a_silo_takes_the_accounting_from_its_terms_and_keeps_the_schedule_in_its_state(tmp_path: Path) -> None:
-    (tmp_path / "privacy.json").write_text(PrivacyFile(JobTerms.of(job(accounting="PLD"))).text)
+    (tmp_path / "privacy.json").write_text(PrivacyFile(JobTerms.of(job())).text)
     noise = Protection(tmp_path / "privacy.json", "s0", tmp_path).noise
     assert noise is not None
     multiplier_of = make_dp_sgd_settings(Noise.from_message(json.loads(json.dumps(asdict(noise)))), {}).tight
@@ -136,8 +138,8 @@ def test_a_silo_takes_the_accounting_from_its_terms_and_keeps_the_schedule_in_it
     )
 
 
-@pytest.mark.parametrize("noise", [{}, {"accounting": "Renyi"}])
-def test_other_jobs_have_the_terms_that_released_silos_know(noise: dict[str, str]) -> None:
+@pytest.mark.parametrize("noise", [{"unit": "Member"}, {"delta": 1e-12}, {"epsilon": 101}, {"accounting": "Renyi"}])
+def test_other_jobs_have_the_terms_that_released_silos_know(noise: dict[str, Any]) -> None:
     assert "accounting" not in JobTerms.of(job(**noise)).text
 
 
@@ -146,6 +148,15 @@ def test_where_pld_does_not_apply_a_warning_says_so(noise: dict[str, Any]) -> No
     asked = job(accounting="PLD", **noise)
     assert noise_of(asked) == noise_of(job(**noise))
     assert any("PLD has no effect" in risk.message for risk in risks(asked))
+    assert not any("PLD" in risk.message for risk in risks(job(**noise)))
+
+
+@pytest.mark.parametrize("given", [{}, {"accounting": "Renyi"}, {"accounting": "PLD"}])
+def test_an_earlier_job_keeps_its_accountant_and_its_stored_settings(given: dict[str, str]) -> None:
+    """A ledger finds a job's debit by the text of these terms, so another text would be debited again."""
+    earlier = migrate(job(**given), DEFAULTS_OF_0_10)
+    assert repr(noise_of(earlier)).startswith("TightNoiseTerms(" if "PLD" in given.values() else "NoiseTerms(")
+    assert state_settings(earlier)["spec.privacy.differentialPrivacy"] == BUDGET | given
 
 
 @pytest.mark.frameworks

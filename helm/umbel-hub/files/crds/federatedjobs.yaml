@@ -3216,7 +3216,7 @@ spec:
                         exclusiveMinimum: true
                       accounting:
                         description: 'The privacy accountant of DP-SGD. PLD needs less noise for the same
-                          ε, but requires Umbel 0.3 or later in every silo. Default: Renyi.'
+                          ε. Default: PLD, or Renyi with unit Member, an ε above 100 or a δ below 1e-8.'
                         type: string
                         enum: [Renyi, PLD]
                       maxParticipations:

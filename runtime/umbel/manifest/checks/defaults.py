@@ -50,6 +50,9 @@ def describe_changed_defaults(job: FederatedJob) -> Iterator[str]:
     for number, step in enumerate(spec.analysis.steps if spec.analysis else ()):
         if step.glm and step.glm.weights and step.glm.robust is None:
             yield f"spec.analysis.steps[{number}].glm.robust: a weighted model now has robust standard errors"
+    noise = spec.privacy.differential_privacy
+    if noise and noise.is_tight and not noise.is_set("accounting"):
+        yield "spec.privacy.differentialPrivacy.accounting: PLD now plans the noise, so the same epsilon needs less"
     for number, metric in enumerate(spec.metrics):
         if metric.name not in MEANS and not metric.is_set("mean"):
             yield (

@@ -193,7 +193,7 @@ class Metric(PartWithUnset):
         return (-math.inf if self.min is None else self.min, math.inf if self.max is None else self.max)
 
 
-class DifferentialPrivacy(Part):
+class DifferentialPrivacy(PartWithUnset):
     """A privacy budget. Umbel computes the noise from it."""
 
     unit: Literal["Example", "Person", "Member"] = Field(
@@ -209,8 +209,9 @@ class DifferentialPrivacy(Part):
     )
     accounting: Literal["Renyi", "PLD"] | None = Field(
         default=None,
-        description="The privacy accountant of DP-SGD. PLD needs less noise for the same ε, but requires Umbel "
-        "0.3 or later in every silo. Default: Renyi.",
+        json_schema_extra=stays_unset,
+        description="The privacy accountant of DP-SGD. PLD needs less noise for the same ε. Default: PLD, or Renyi "
+        "with unit Member, an ε above 100 or a δ below 1e-8.",
     )
     max_participations: Integer | None = Field(
         default=None,
@@ -223,7 +224,7 @@ class DifferentialPrivacy(Part):
     @property
     def is_tight(self) -> bool:
         """Whether PLD accounting applies. Beyond these bounds its rounding errors would not be small against δ."""
-        return self.accounting == "PLD" and self.unit != "Member" and self.epsilon <= 100 and self.delta >= 1e-8
+        return self.accounting != "Renyi" and self.unit != "Member" and self.epsilon <= 100 and self.delta >= 1e-8
 
 
 class Privacy(Part):
