@@ -1,8 +1,8 @@
 """Estimates by silo, for a job with ``spec.results.bySilo``: each silo's means and coefficients, and how they differ.
 
 A silo runs the step alone on its own rows, and sends only what that would publish. So every threshold holds for each
-silo, and the hub gets no sums of a single one. These estimates are rounded under either set of rules, because the
-checks between exact steps look only at the pooled rows.
+silo, and the hub gets no sums of a single one. These estimates are rounded under either set of rules, because exact
+ones could be subtracted from the pooled result.
 """
 
 from __future__ import annotations
