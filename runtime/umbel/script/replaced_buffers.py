@@ -2,10 +2,15 @@
 
 The job's initial model comes from the sample. Replacing a tensor that the training changes is only an initialization.
 But one that the training leaves alone would keep the sample's values for good.
+
+For a random constant, such as a projection, that is right: any draw will do, and all silos need the same one. It
+differs from the sample's if the script has shuffled its data first. A small one cannot be told from a statistic of the
+data, so the script has to seed it.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Sequence
 from typing import Any
 
@@ -19,6 +24,9 @@ from umbel.tensors.layout import matches
 TOLERANCE = 1e-4  # relative; constants such as a table of sines differ slightly between machines
 BLOCK = 1 << 16  # values that are compared at once
 MAX_NAMES = 3
+MIN_RANDOM_VALUES = 16
+STANDARD_ERRORS = 5  # by which two draws from one distribution may differ
+MIN_LIMIT = 0.5  # for large tensors, since the standard errors are larger if the distribution is not normal
 
 
 class ReplacedTensors:
@@ -28,6 +36,7 @@ class ReplacedTensors:
         self._weights = weights
         self._buffers: list[str] = []
         self._others: list[str] = []  # frozen parameters, or the arrays of a dict
+        self._random: set[str] = set()
         self._digests: dict[str, bytes] = {}
 
     def compare(self, arrays: Named, local_parameters: Sequence[str]) -> Named:
@@ -38,7 +47,9 @@ class ReplacedTensors:
         for name, received in arrays:
             is_compared = name in buffers or (others and name not in weights.description.buffers)
             is_own = name in weights.own_names or matches(name, local_parameters)
-            if is_compared and not is_own and _differ(dict(weights.get([name]))[name], received):
+            if is_compared and not is_own and _differ(own := dict(weights.get([name]))[name], received):
+                if _are_independent_draws(own, received):
+                    self._random.add(name)
                 if name in buffers:
                     self._buffers.append(name)
                 elif name in others:
@@ -63,6 +74,7 @@ class ReplacedTensors:
             if self._others and all(map(self._is_unchanged, self._others)) and has_trained():
                 constants += self._others
             self._others = []
+        constants = [name for name in constants if name not in self._random]
         if constants:
             more = f" and {len(constants) - MAX_NAMES} more" if len(constants) > MAX_NAMES else ""
             raise WrongResult(failure_codes.CONSTANT_REPLACED, ", ".join(map(repr, constants[:MAX_NAMES])) + more)
@@ -82,3 +94,21 @@ def _differ(own: Any, received: Any) -> bool:
         if (np.abs(before - after) > TOLERANCE * np.maximum(sizes, min(1.0, sizes.max()))).any():
             return True
     return False
+
+
+def _are_independent_draws(own: Any, received: Any) -> bool:
+    """Whether the two have the same mean and spread, and no correlation.
+
+    Statistics of the data fail this test: they are on another scale than the sample's, or similar in each position.
+    """
+    if own.size < MIN_RANDOM_VALUES:
+        return False
+    first, second = (array.flat[:BLOCK].astype(np.float64) for array in (own, received))
+    with np.errstate(all="ignore"):  # equal values give NaN or infinity, which fails the test
+        distances = (  # each has a standard error of about 1 / √size
+            (first.mean() - second.mean()) / np.hypot(first.std(), second.std()),
+            np.log(first.std() / second.std()),
+            np.arctanh(np.corrcoef(first, second)[0, 1]),
+        )
+    limit = max(MIN_LIMIT, STANDARD_ERRORS / math.sqrt(first.size))
+    return all(abs(distance) < limit for distance in distances)
