@@ -39,6 +39,7 @@ for epoch in script.rounds(range(4), model, examples=50, keep=[best]):
 """
 RESTORE = "model['w'][:] = best['w']"
 MASKS = {"privacy": {"secureAggregation": "Everyone"}}
+WITHOUT_CLOSING = {"strategy": {"name": "FedAvgM", "parameters": {"momentum": 0.0}}}
 WITH_TEST_SILO = ["silo-1", {"name": "silo-2", "dataset": "silo-2", "role": "Evaluate"}, "silo-3"]
 
 
@@ -119,6 +120,17 @@ def test_other_changes_are_not_refused(
     assert ("has changed its weights" in " ".join(run.warnings)) == is_warned
 
 
+@pytest.mark.parametrize(("command", "before"), [("simulate", ""), ("run", "die_once(); ")])
+def test_restored_weights_in_half_precision_are_the_jobs_model(tmp_path: Path, command: str, before: str) -> None:
+    study = make_study(tmp_path, f"{before}{RESTORE}; model['w'] = model['w'].astype('float16')")
+    study.mark("silo-1", "dies")
+    file = study.folder / "train.py"
+    file.write_text(file.read_text().replace('"] += 1', '"] += 1.1'))  # which the cast has to round
+    run = getattr(study, command)("train.py", "{data}", rounds={"quorum": 3})
+    assert (run.outcome, run.model["w"].item()) == ("Complete", pytest.approx(2.2, rel=1e-3))
+    assert read_record(run)["metrics"]["evaluate"] == pytest.approx({"loss": 2 * (1 + 0.2**2)})
+
+
 def test_the_work_before_a_break_is_sent(tmp_path: Path) -> None:
     study = make_study(tmp_path, "")
     file = study.folder / "train.py"
@@ -130,11 +142,26 @@ def test_the_work_before_a_break_is_sent(tmp_path: Path) -> None:
 
 def test_a_strategy_without_a_closing_round_needs_the_server_to_keep_the_best_model(tmp_path: Path) -> None:
     study = make_study(tmp_path, RESTORE)
-    strategy = {"name": "FedAvgM", "parameters": {"momentum": 0.0}}
-    run = study.simulate("train.py", "{data}", strategy=strategy)
+    run = study.simulate("train.py", "{data}", **WITHOUT_CLOSING)
     assert (run.outcome, run.code, run.model["w"].item()) == ("Failed", "BestWeightsDropped", pytest.approx(4))
-    run = study.simulate("train.py", "{data}", strategy=strategy, model={"keep": {"metric": "loss"}})
+    run = study.simulate("train.py", "{data}", model={"keep": {"metric": "loss"}}, **WITHOUT_CLOSING)
     assert run.outcome == "Complete"
+
+
+@pytest.mark.parametrize(
+    ("ending", "spec", "code"),
+    [
+        (RESTORE, WITHOUT_CLOSING, "BestWeightsDropped"),
+        ("model['w'] += n; script.exchange()", WITHOUT_CLOSING, "ClosingRoundUnsupported"),
+        ("list(script.rounds(range(1), model, examples=50))", {}, "SecondLoop"),
+        ("script.report(20, recall=0.5)", {"metrics": ["recall"]}, "MetricNotPooled"),
+    ],
+)
+def test_a_real_job_that_fails_after_its_loop_keeps_its_last_model(
+    tmp_path: Path, ending: str, spec: dict[str, Any], code: str
+) -> None:
+    run = make_study(tmp_path, ending).run("train.py", "{data}", **spec)
+    assert (run.outcome, run.code, run.model["w"].item()) == ("Failed", code, pytest.approx(4))
 
 
 def test_scripts_that_choose_different_epochs_fail_the_job(tmp_path: Path) -> None:

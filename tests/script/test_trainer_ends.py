@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import shutil
 from collections.abc import Iterable
 from dataclasses import replace
@@ -10,6 +11,7 @@ from typing import Any
 from unittest import mock
 
 import pytest
+import torch
 
 from umbel import script
 from umbel.common.contracts.closing_round import LOST_BEST
@@ -58,6 +60,25 @@ class OverfittingSilo(PlayedSilo):
     def level(self) -> float:
         (array,) = self.model.values()
         return float(array.item())
+
+
+@pytest.mark.parametrize("dtype", [torch.float16, torch.bfloat16])
+@pytest.mark.parametrize(("epoch", "best_round"), [(1, 2), (2, 0)], ids=["restored", "last"])
+def test_a_module_that_is_cast_is_sent_only_if_it_was_restored(
+    tmp_path: Path, dtype: torch.dtype, epoch: int, best_round: int
+) -> None:
+    silo = OverfittingSilo()
+    silo.task, silo.checkpoints = ScriptTask("initial"), tmp_path
+    module, states = torch.nn.Sequential(torch.nn.Linear(20, 20), torch.nn.BatchNorm1d(20)), []
+    run = LoopRun(silo)  # type: ignore[arg-type]
+    for _ in run.rounds(range(3), module, 10, [], 1):
+        module[0].weight.data += 0.1
+        run.exchange({})
+        states.append(copy.deepcopy(module.state_dict()))
+    module.load_state_dict(states[epoch])
+    module.to(dtype)
+    run.end()
+    assert (silo.update.closing, silo.update.best_round) == (bool(best_round), best_round)
 
 
 @pytest.mark.parametrize("keeps_files", [False, True])

@@ -99,12 +99,14 @@ class KeptObjects:
     Attributes:
         check: Finds what ``keep`` lacks. Only a script's own loop turns it on.
         model_digests: Of each global model that the script's loop has loaded, by round. Checkpoints have them too.
+        digests_before_cast: Those digests, by `Fingerprint.digest_sample` of the models in half precision.
     """
 
     def __init__(self, keep: Sequence[Any], model: Any = None) -> None:
         self._keep = list(keep)
         self.check = KeepCheck(self._keep, model)
         self.model_digests: dict[int, bytes] = {}
+        self.digests_before_cast: dict[bytes, bytes] = {}
         self._validations: dict[bytes, bytes] = {}  # pickled, by the digest of the validated model
         # A checkpoint stores these, and is refused if they differ. So the classes that trainers keep cannot be renamed.
         self._type_names = [type(kept).__name__ for kept in self._keep]
@@ -162,6 +164,7 @@ class KeptObjects:
             "undecided": undecided,
             "by_rank": generators,
             "model_digests": self.model_digests,
+            "digests_before_cast": self.digests_before_cast,
             "validations": self._validations,
         }
 
@@ -212,6 +215,7 @@ class KeptObjects:
                     gpu = client.device if client.ranks > 1 else None
                     kept.load_state_dict(TensorUnpickler(pickled, file, gpu).load())
         self.model_digests = saved.get("model_digests", {})  # 0.7.0 has none
+        self.digests_before_cast.update(saved.get("digests_before_cast", {}))  # 0.10.0 has none
         self._validations = saved.get("validations", {})
         by_rank = saved.get("by_rank") or [saved["generators"]]  # 0.4.0 has those of rank 0
         restore_default_generators(by_rank[client.rank % len(by_rank)])  # the silo may have got more ranks

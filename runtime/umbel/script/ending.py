@@ -49,7 +49,7 @@ class FinalWeights(Enum):
     """What a script has made of its weights since the last global model was loaded."""
 
     UNCHANGED = auto()  # except for their device, their dtype, and buffers that a forward pass changes
-    RESTORED = auto()  # they are an earlier global model
+    RESTORED = auto()  # they are an earlier global model, perhaps in half precision
     OTHER = auto()
     UNSENDABLE = auto()  # they no longer fit the job's model
 
@@ -100,7 +100,7 @@ class EndingRun(ScriptRun):
         try:
             if not self._model.has_changed():
                 final = FinalWeights.UNCHANGED
-            elif self._find_round(self._model.weights.digest()):
+            elif self._find_round(self._model.identify()):
                 final = FinalWeights.RESTORED
             else:
                 final = FinalWeights.OTHER if self._model.differs_in_parameters() else FinalWeights.UNCHANGED
@@ -164,13 +164,14 @@ class EndingRun(ScriptRun):
     def _answer_training(self, trained: Trained, save: Callable[[], None]) -> int:
         if self._stage is not Stage.CLOSED:
             return super()._answer_training(trained, save)
-        super()._answer_training(self._describe_closing(trained._replace(closing=True)), save)
+        # A cast after the loop has cost no training any precision.
+        super()._answer_training(self._describe_closing(trained._replace(closing=True, narrowed="")), save)
         return self._round_to_close
 
     def _take_closing_model(self) -> None:
         """Loads the closing round's model. A script that has not asked for that round keeps any other weights."""
         is_own = self._model.was_loaded() and self._model.equals_task_model()
-        validation = self._kept.find_validation(self._model.weights.digest()) if is_own else None
+        validation = self._kept.find_validation(self._model.identify()) if is_own else None
         is_own, self._closing_validation = self._client.gather((is_own, validation))[0]
         self._closed_otherwise = self._closes_unasked and not is_own
         if not self._closed_otherwise:

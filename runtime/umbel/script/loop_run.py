@@ -230,7 +230,7 @@ class LoopRun(EndingRun):
         return max((number for number, known in self._kept.model_digests.items() if known == digest), default=0)
 
     def _describe_closing(self, trained: Trained) -> Trained:
-        restored = self._find_round(self._model.weights.digest())
+        restored = self._find_round(self._model.identify())
         # Weights that the script passes to `exchange` itself may be meant to differ between the silos.
         return (
             trained._replace(best_round=restored) if self._closes_unasked else trained._replace(restored_round=restored)

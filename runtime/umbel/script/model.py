@@ -7,6 +7,7 @@ from typing import Any
 import ml_dtypes
 import numpy as np
 
+from umbel.script.casts import HALF_TYPES, take_fingerprint
 from umbel.script.client_link import ClientLink
 from umbel.script.messages import MODEL
 from umbel.script.replaced_buffers import ReplacedTensors
@@ -18,12 +19,17 @@ BLOCK = 1 << 16  # values that are compared at once
 
 
 class ScriptModel:
-    """The script's weights, and which of the job's models was last written into them."""
+    """The script's weights, and which of the job's models was last written into them.
 
-    def __init__(self, weights: Weights, client: ClientLink) -> None:
+    Args:
+        digests_before_cast: See `KeptObjects`. `load` adds to it.
+    """
+
+    def __init__(self, weights: Weights, client: ClientLink, digests_before_cast: dict[bytes, bytes]) -> None:
         self.weights = weights
         self.replaced = ReplacedTensors(weights)
         self._client = client
+        self._digests_before_cast = digests_before_cast
         self._task_digest = b""
         self.loaded_digest = b""  # of the weights after `load`; not the task's if the script has other dtypes
 
@@ -40,7 +46,16 @@ class ScriptModel:
             for remark in self.weights.compare_own_values():
                 self._client.send(remark)
         self._task_digest = self._client.task.digest
-        self.loaded_digest = self.weights.digest()
+        loaded = take_fingerprint(self.weights.get())
+        self.loaded_digest = loaded.digest
+        if not self.weights.narrowed:
+            self._digests_before_cast |= {loaded.digest_sample(dtype): loaded.digest for dtype in HALF_TYPES}
+
+    def identify(self) -> bytes:
+        """Returns the weights' digest. For an earlier global model in half precision, returns that model's digest."""
+        current = take_fingerprint(self.weights.get())
+        original = self._digests_before_cast.get(current.digest_sample()) if self.weights.narrowed else None
+        return original if original and original != self.loaded_digest else current.digest
 
     def was_loaded(self) -> bool:
         return bool(self._task_digest)

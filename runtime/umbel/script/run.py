@@ -182,7 +182,7 @@ class ScriptRun(ABC):
         """Describes the model to the client, and waits for the first task of the job."""
         client = self._client
         self.started = True
-        self._model = ScriptModel(weights, client)
+        self._model = ScriptModel(weights, client, self._kept.digests_before_cast)
         description = weights.description
         digests = weights.record_frozen()
         place = place_in(traceback.extract_stack())

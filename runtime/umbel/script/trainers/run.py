@@ -435,7 +435,7 @@ class TrainerRun(EndingRun):
 
     def _describe_closing(self, trained: Trained) -> Trained:
         """If the closing weights are the global model of an earlier round, adds that round's number to the update."""
-        best_round = self.best.find_round(self._model.weights.digest(), self._model.loaded_digest)
+        best_round = self.best.find_round(self._model.identify(), self._model.loaded_digest)
         # Weights that the script has chosen in a way of its own may be meant to differ between the silos.
         if not (self.closes_by or self.best.list_paths() or (self._closes_unasked and best_round > 0)):
             return trained._replace(restored_round=max(0, best_round))
