@@ -22,7 +22,7 @@ from umbel.script.messages import Validated
 from umbel.sdk.api import WrongResult
 
 from .played_silo import FRAMEWORKS, PlayedSilo, alone, assert_equal
-from .study import Study, outcomes, result
+from .study import SMALL, Study, outcomes, result
 
 pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("ignore")]  # the frameworks' own warnings
 
@@ -154,6 +154,15 @@ def test_a_setting_that_needs_a_closing_round_is_refused_before_any_training(
     with pytest.raises(WrongResult, match=setting) as raised:
         (silo := PlayedSilo(plain_mean=False)).play(study, framework, features)
     assert (raised.value.code.name, silo.steps) == ("ClosingRoundUnsupported", [])
+
+
+@pytest.mark.process
+@pytest.mark.parametrize(("features", "code"), [(["stopping"], "MonitoredMetricWithheld"), ([], "")])
+def test_a_withheld_metric_fails_the_job_only_if_it_is_monitored(study: Study, features: list[str], code: str) -> None:
+    privacy = SMALL | {"minExamples": 20}  # the script declares 8 held-out examples
+    run = study.simulate("with_keras.py", "{data}", "declared", *features, privacy=privacy)
+    assert (run.outcome, run.code) == ("Failed" if code else "Complete", code)
+    assert outcomes(run) == ["Committed"] * (1 if code else 6)
 
 
 @pytest.mark.parametrize("features", ["long-interval", "steps-over-epochs"])
