@@ -69,6 +69,17 @@ def decaying(model: torch.nn.Module) -> Training:
     return [], lambda _: (optimizer.step(), optimizer.param_groups[0].update(lr=0.5))
 
 
+def with_own_step(model: torch.nn.Module) -> Training:
+    class Halving(lr_scheduler.StepLR):
+        def step(self) -> None:
+            self.last_epoch += 1
+            self.optimizer.param_groups[0]["lr"] = 0.5**self.last_epoch
+
+    optimizer = SGD(model.parameters(), lr=1.0)
+    scheduler = Halving(optimizer, 1)
+    return [optimizer], lambda _: (optimizer.step(), scheduler.step())
+
+
 def accounted(model: torch.nn.Module) -> Training:
     from opacus.accountants import RDPAccountant
 
@@ -83,6 +94,7 @@ def accounted(model: torch.nn.Module) -> Training:
         (scheduled("scheduler", momentum=0), "SGD"),
         (scheduled("optimizer"), "StepLR"),
         (scheduled("optimizer", plateau=True), "ReduceLROnPlateau"),
+        (with_own_step, "Halving"),
         (decaying, "SGD"),
         (accounted, "RDPAccountant"),
     ],

@@ -125,6 +125,11 @@ class KeepCheck:
 def _list_stepping_classes() -> list[type]:
     classes = list(vars(importlib.import_module("torch.optim.lr_scheduler")).values())
     classes = [kind for kind in classes if isinstance(kind, type) and hasattr(kind, "get_last_lr")]
+    unvisited = list(classes)
+    while unvisited:  # a script or a library may have schedulers of its own
+        subclasses: list[type] = unvisited.pop().__subclasses__()
+        classes += subclasses
+        unvisited += subclasses
     if accountants := sys.modules.get("opacus.accountants"):
         classes += accountants.IAccountant.__subclasses__()
     return [kind for kind in dict.fromkeys(classes) if "step" in vars(kind)]
