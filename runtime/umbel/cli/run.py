@@ -222,9 +222,9 @@ def _check_round_added(run: RunDirectory, job: FederatedJob, result: RunResult, 
     Raises:
         CliError: The run has ended again without a new round.
     """
-    from umbel.runner.extending import LONGER, read_committed_round, take_back
+    from umbel.runner.extending import LONGER, count_trained_rounds, take_back
 
-    if result.outcome != job_states.STOPPED and read_committed_round(run) == earlier["committed"]:
+    if result.outcome != job_states.STOPPED and count_trained_rounds(run) == earlier["committed"]:
         take_back(run, job, earlier)
         why = f"the scripts have ended; {LONGER}" if result.outcome == job_states.COMPLETE else result.reason
         raise CliError(f"--rounds: no round was added, and {short(run.path)} stays Complete: {why}")

@@ -183,7 +183,9 @@ class LoopRun(EndingRun):
         at_top = self._body_has_ended and has_next_round and not position.closing
         at_top = at_top and not self._kept.check.needs_repeated_round()
         self._top_checkpoint = folder if at_top else None
-        return Checkpoint(folder, at_top=at_top), self._kept.saver(position, self._client, folder)
+        return Checkpoint(folder, closing=position.closing, at_top=at_top), self._kept.saver(
+            position, self._client, folder
+        )
 
     def _save_top(self) -> None:
         """Saves the state between two rounds. That is before the next item is taken, which may draw random numbers."""

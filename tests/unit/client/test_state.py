@@ -8,8 +8,11 @@ import numpy as np
 import pytest
 
 from umbel.client.channel.requests import TaskRequest
+from umbel.client.storage import checkpoints
 from umbel.client.storage.client_files import ClientFiles
 from umbel.client.storage.tensor_files import DamagedState, read_tensors
+from umbel.core import silo_state
+from umbel.script.messages import Checkpoint
 
 
 def train(folder: Path, round_: int, receipt: int | None, attempt: int = 1, best: int | None = None) -> tuple[int, int]:
@@ -39,6 +42,16 @@ def test_the_state_goes_back_with_a_server_that_has_lost_a_checkpoint(tmp_path):
     _, second = train(tmp_path, 2, first)
     assert train(tmp_path, 3, second)[0] == 2
     assert train(tmp_path, 2, 0, attempt=2)[0] == 1
+
+
+@pytest.mark.parametrize(("closing_round", "expected"), [(2, 2), (0, 1)], ids=["closed", "continued"])
+def test_a_script_trains_on_from_the_state_before_its_closing_round(tmp_path, closing_round, expected):
+    for round_ in (1, 2):
+        reference = checkpoints.reference_to(Checkpoint(Path("folder"), closing=round_ == 2), round_, 0)
+        state = {silo_state.USER + checkpoints.REFERENCE: reference, "h": np.array(round_)}
+        ClientFiles(tmp_path, "uid").propose(TaskRequest(True, round_), state)
+    task = TaskRequest(True, 3, receipt=0, closing_round=closing_round)
+    assert ClientFiles(tmp_path, "uid").state_for(task)["h"] == expected
 
 
 def test_with_an_older_server_the_last_training_of_a_round_counts(tmp_path):

@@ -25,6 +25,7 @@ from umbel.common import files
 from umbel.common.contracts.continued_job import EarlierJob
 from umbel.core import silo_state
 from umbel.core.silo_state import State
+from umbel.script.messages import Checkpoint
 from umbel.tensors.file_format import arrays_in, bytes_of
 from umbel.tensors.layout import FILE_METADATA, Array
 
@@ -74,10 +75,15 @@ def _digest(state: State) -> str:
 
 def _script_checkpoint(path: Path) -> Path | None:
     """Returns the folder to which the state in this file refers."""
+    checkpoint = _read_reference(path)
+    return checkpoint.folder if checkpoint else None
+
+
+def _read_reference(path: Path) -> Checkpoint | None:
     try:
         _read_metadata(path)  # checks the header
         reference = _read_state(path)[silo_state.USER + checkpoints.REFERENCE]
-        return checkpoints.referred_to(reference, path.parent / checkpoints.FOLDER).folder
+        return checkpoints.referred_to(reference, path.parent / checkpoints.FOLDER)
     except (KeyError, ValueError, DamagedState):  # it has none, or is damaged, which is found if it is ever used
         return None
 
@@ -157,14 +163,22 @@ class ClientFiles:
             self._generations.add(task.committed_round)
             self._pending = None
         self.best_personal.follow(task.best_round)
+        usable = self._generations_up_to(task.version)
+        # Under secure aggregation, a job that goes on before a closing round does not reuse that round's number.
+        if task.train and not task.closing_round and usable and self._is_closing(usable[-1]):
+            usable.pop()
         # If the server has gone back beyond all generations, the oldest one is the closest.
-        wanted = set(self._generations_up_to(task.version)[-KEPT:] or sorted(self._generations)[:1])
+        wanted = set(usable[-KEPT:] or sorted(self._generations)[:1])
         if task.best_round is not None:
-            wanted.update(self._generations_up_to(task.best_round)[-1:])
+            wanted.update([generation for generation in usable if generation <= task.best_round][-1:])
         for generation in self._generations - wanted:
             self._path(generation).unlink(missing_ok=True)
         self._generations = wanted
         return self._read(max(wanted)) if wanted else {}
+
+    def _is_closing(self, generation: int) -> bool:
+        checkpoint = _read_reference(self._path(generation))
+        return checkpoint is not None and checkpoint.closing
 
     def is_lost(self, task: TaskRequest) -> bool:
         """Whether the server has committed a state of this silo that is not here. Call `state_for` first."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import shutil
 import sys
 from collections.abc import Mapping
@@ -12,6 +11,7 @@ from typing import Any
 
 from umbel.common import files
 from umbel.common.contracts.continued_job import EarlierJob
+from umbel.common.contracts.failure_codes import CONSTANT_REPLACED
 from umbel.common.contracts.protocol_features import COLUMNS
 from umbel.core.columns import has_other_order
 from umbel.job import FederatedJob
@@ -22,7 +22,7 @@ from umbel.rounds.example_counts import SavedExamples
 from umbel.rounds.saved_state import SavedState
 from umbel.rounds.warnings import UpdateCounts
 from umbel.sdk.data_names import listed
-from umbel.server.storage import tensors
+from umbel.server.storage import rewinding
 from umbel.server.storage.checkpoint_store import CheckpointError, CheckpointStore, LoadedCheckpoint
 from umbel.server.storage.compatibility import check_compatible
 from umbel.tensors.layout import Layout
@@ -41,6 +41,8 @@ def last_checkpoint(job: FederatedJob) -> tuple[LoadedCheckpoint, Path]:
     loaded = _load(job, earlier)
     if loaded is None:
         raise _refusal(f"job {job.spec.continue_from} has no checkpoint; start a new job without it")
+    if SavedState.from_json(loaded.state["engine"]).reason == CONSTANT_REPLACED.name:
+        raise _refusal(f"job {job.spec.continue_from} has the sample's values in its model; start a new job without it")
     if job.spec.rounds.total <= loaded.info.round:
         raise _refusal(f"job {job.spec.continue_from} is already at round {loaded.info.round}; raise spec.rounds.total")
     if job.spec.evaluation.initial and loaded.info.round and "initial" not in loaded.state.get("board", {}):
@@ -61,10 +63,11 @@ def _load(job: FederatedJob, earlier: EarlierJob) -> LoadedCheckpoint | None:
         loaded = store.load(mapped=True)
         if loaded is None or not SavedState.from_json(loaded.state["engine"]).is_closed:
             return loaded
-        if job.spec.privacy.secure_aggregation is not None:  # a silo unmasks only one sum for a round and a model
-            fault = "has ended with a closing round, which secure aggregation cannot replace by a training"
+        reopened = rewinding.load_before_closing(store, loaded, job)
+        if reopened is None:
+            fault = "has ended with a closing round that no training can replace"
             raise _refusal(f"job {job.spec.continue_from} {fault}; start from its model with spec.model.initial")
-        return store.load(mapped=True, before=loaded.info.round)
+        return reopened
     except CheckpointError as error:
         if error.reason != "corrupt":
             raise
@@ -106,53 +109,31 @@ def take_over(
         copy.parent.mkdir(exist_ok=True)
         with files.beside(copy, durable=True, mark="earlier") as temporary:
             if source.name == "history.jsonl":
-                temporary.write_bytes(_read_history(source, loaded.info.round))
+                temporary.write_bytes(rewinding.read_history_before_closing(source, loaded.info.round))
             else:
                 shutil.copyfile(source, temporary)
     # This job may watch another metric, or measure it on other data.
     saved = replace(
         SavedState.from_json(loaded.state["engine"]), edits={}, stopping=EarlyStopping(), partial_work=UpdateCounts()
     )
-    saved = replace(saved, inherited=saved.committed, some_ended=0, closing_asked=False, closing_round=0)
-    saved = replace(saved, restored_round=0, without_best=0, late_report=False)
+    saved = replace(rewinding.forget_script_ends(saved), inherited=saved.committed, some_ended=0)
     if not job.spec.evaluation.initial:
         saved.initial = None
     saved.absences = Absences()
     saved.examples = SavedExamples()  # a new job may have new data
     saved.reopen()
     state = {**forget_failures(loaded.state), "engine": saved.to_json(), "settings": state_settings(job)}
-    best = state.get("board", {}).get("best")
-    if best and not _is_intact(state_folder / "best", best):
+    if rewinding.forget_lost_best(state, state_folder):
         print(
             "umbel: spec.continueFrom: the best model is corrupt, so a new best model will be chosen", file=sys.stderr
         )
-        state["board"] = {**state["board"], "best": {}}
     with_own_settings = replace(loaded.layout, settings=layout.settings)
     store.save(loaded.info.round, loaded.model, with_own_settings, loaded.strategy_state, state)
-
-
-def _read_history(path: Path, last_round: int) -> bytes:
-    """Returns the lines of the history without that of a closing round after ``last_round``."""
-    lines = path.read_bytes().splitlines(keepends=True)
-    return b"".join(line for line in lines if not _is_closing_after(line, last_round))
-
-
-def _is_closing_after(line: bytes, last_round: int) -> bool:
-    try:
-        record = json.loads(line)
-    except ValueError:  # a full disk has cut it off, which `History` repairs
-        return False
-    return "closing" in record and bool(record["round"] > last_round)
 
 
 def forget_failures(state: Mapping[str, Any]) -> dict[str, Any]:
     """Returns a checkpoint's state for a job that goes on after its end. The code may have been corrected since."""
     return {**state, "silos": {**state["silos"], "failed": {}}} if "silos" in state else dict(state)
-
-
-def _is_intact(folder: Path, best: Mapping[str, Any]) -> bool:
-    path = folder / Path(best["path"]).name
-    return path.is_file() and best["digest"] == f"sha256:{tensors.digest_of(path)}"
 
 
 def difference(earlier: Layout, own: Layout) -> str:
