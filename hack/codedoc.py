@@ -22,7 +22,7 @@ silo's log has the details. Some jobs [go on](../troubleshooting.md#a-silo-fails
 `UpdateOutOfRange` and failures that would give `CodeKeepsFailing`.
 
 The job keeps its checkpoints. Correct the code, and go on with `umbel run --resume DIR`, or on a hub with
-`spec.continueFrom`. This page is made from the code by `hack/codedoc.py`.
+`spec.continueFrom`, unless the remedy names a new job. This page is made from the code by `hack/codedoc.py`.
 
 | code | cause | remedy |
 |---|---|---|

@@ -63,7 +63,7 @@ def test_a_preparation_gives_the_pooled_mean(study: Study) -> None:
     assert run.model["w"] == pytest.approx(0.5**3 + (1 - 0.5**3) * (pooled - run.model["center"]))
 
 
-def test_a_seed_gives_all_silos_the_same_small_draw(study: Study) -> None:
+def test_a_seed_gives_all_silos_the_same_draw(study: Study) -> None:
     run = run_with(study, "np.random.default_rng(7).normal(size=4)")
     assert (run.outcome, run.warnings) == ("Complete", [])
     expected = np.concatenate(study.rows).mean(axis=0) - np.random.default_rng(7).normal(size=4)

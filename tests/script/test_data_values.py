@@ -150,39 +150,6 @@ def test_a_large_value_hides_no_other_one_in_a_buffer(tmp_path: Path, own: list[
         train_one_round(module, tmp_path, model=initial_model() | {"mean": np.float32([250000, 0.1, 0])})
 
 
-def draw_pair(kind: str) -> list[Any]:
-    """Returns a buffer as a script makes it in a silo, and on the sample."""
-    generator = np.random.default_rng(0)
-    centers = generator.uniform(1, 100, size=30)
-    mean = generator.normal(centers, 10, size=(200, 30)).mean(axis=0)
-    return {
-        "projection": list(generator.normal(size=(2, 3, 100))),
-        "phases": list(generator.uniform(0, 6.28, size=(2, 16))),
-        "mask": list(generator.random((2, 40, 40)) < 0.1),
-        "permutation": [generator.permutation(30), generator.permutation(30)],
-        "three draws": list(generator.normal(size=(2, 3))),
-        "mean and zeros": [mean, np.zeros(30)],
-        "mean and noise": [mean, generator.normal(size=(4, 30)).mean(axis=0)],
-        "mean and similar rows": [mean, generator.normal(centers, 10, size=(4, 30)).mean(axis=0)],
-        "deviation and noise": [generator.normal(size=(size, 30)).std(axis=0) for size in (200, 4)],
-    }[kind]
-
-
-@pytest.mark.parametrize(
-    ("kind", "is_refused"),
-    [(kind, False) for kind in ("projection", "phases", "mask", "permutation")]
-    + [(kind, True) for kind in ("three draws", "mean and zeros", "mean and noise", "mean and similar rows")]
-    + [("deviation and noise", True)],
-)
-def test_a_random_buffer_takes_the_samples_draw(tmp_path: Path, kind: str, is_refused: bool) -> None:
-    own, of_sample = draw_pair(kind)
-    module = Network()
-    module.mean = torch.tensor(own)
-    with refusal(is_refused):
-        train_one_round(module, tmp_path, model=initial_model() | {"mean": of_sample})
-    np.testing.assert_equal(module.mean.numpy(), of_sample)
-
-
 def test_a_client_trains_with_its_own_class_weights_and_does_not_send_them() -> None:
     def train(module: Network, batches: Any) -> None:
         for _ in batches:

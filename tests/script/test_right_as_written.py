@@ -100,7 +100,7 @@ def test_a_positional_encoding_and_batch_norm(tmp_path: Path) -> None:
     check_published(run, "loss", np.mean((predicted - Y_TEST) ** 2))
 
 
-def test_random_features_that_are_drawn_after_a_shuffle(tmp_path: Path) -> None:
+def test_random_features_that_are_seeded_after_a_shuffle(tmp_path: Path) -> None:
     run = run_script(tmp_path, "random_features.py")
     train, held_out = (np.cos(x @ run.model["projection"] + run.model["phases"]) / 4 for x in (X, X_TEST))
     check_regression(run, run.model["head.weight"], descend([0.1] * 3, train), held_out)

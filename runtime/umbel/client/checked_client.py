@@ -351,6 +351,7 @@ class CheckedClient(Caller):
             closing=notes.closing,
             best_round=notes.best_round,
             by_trainer=notes.by_trainer,
+            unasked=notes.unasked,
             restored_round=notes.restored_round,
             lost_rounds=self._app.lost_rounds if isinstance(self._app, ScriptClient) else 0,
             reply_bound=self._participant.reply_bound,

@@ -21,6 +21,7 @@ class TrainingNotes(NamedTuple):
     best_round: int = 0  # these three describe the weights of a closing update
     by_trainer: bool = False
     restored_round: int = 0
+    unasked: bool = False  # the script has not asked for the closing round
 
 
 NO_NOTES = TrainingNotes()
@@ -31,6 +32,6 @@ def collect_notes(counter: StepCounter) -> TrainingNotes | None:
     cut_short = counter.partial and not counter.planned
     report = counter.report
     if cut_short or report.resumed or report.closing or report.columns:
-        of_closing = report.best_round, report.by_trainer, report.restored_round
+        of_closing = report.best_round, report.by_trainer, report.restored_round, report.unasked
         return TrainingNotes(cut_short, report.resumed, report.closing, report.columns, *of_closing)
     return None

@@ -149,7 +149,7 @@ class Attempt(TrainingTask):
     ended: int = 0  # members whose script has ended
     closing: int = 0  # accepted updates from after the loop of a script
     best_rounds: list[int] = field(default_factory=list)  # those that these updates name
-    by_trainer: bool = False  # a trainer has loaded their weights by itself
+    is_automatic: bool = False  # no `exchange` has asked for them, so they need not differ from the last model
     restored_rounds: set[int] = field(default_factory=set)  # whose models their weights are; 0 if that is unknown
     is_ending: bool = False  # it follows the last round, only so that the scripts run to their ends
     opened_at: float = 0.0
@@ -231,7 +231,7 @@ class Attempt(TrainingTask):
         if event.closing:
             self.closing += 1
             self.best_rounds.append(event.best_round)
-            self.by_trainer |= event.by_trainer
+            self.is_automatic |= event.by_trainer or event.unasked
             self.restored_rounds.add(event.restored_round or max(0, event.best_round))
         self.accepted_examples += self.cohort[event.silo].examples
         self.finish(event.silo, MemberProgress.PARTIAL if event.partial else MemberProgress.FULL)

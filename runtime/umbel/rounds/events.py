@@ -138,6 +138,7 @@ class UpdateArrived:
     best_round: int = 0  # with the next two: see `umbel.rounds.scripts`
     by_trainer: bool = False
     restored_round: int = 0
+    unasked: bool = False  # the script has not asked for the closing round
 
     @property
     def partial(self) -> bool:

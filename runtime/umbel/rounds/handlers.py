@@ -369,7 +369,7 @@ def _on_committed(state: State, event: ev.Committed) -> None:
     state.apply_timeouts()
     state.failing_code.note_commit()
     state.saved.unchanged += not event.changed
-    state.saved.closed_unchanged = state.saved.is_closed and not (event.changed or attempt.by_trainer)
+    state.saved.closed_unchanged = state.saved.is_closed and not (event.changed or attempt.is_automatic)
     if state.saved.is_closed and event.changed:  # the last loss is that of a model which the job has given up
         state.saved.stopping.rise = ""
     state.takes_closing = None

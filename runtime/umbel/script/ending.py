@@ -16,6 +16,7 @@ sends that validation again. So the job's final model has its metrics and its ga
 
 from __future__ import annotations
 
+import contextlib
 import math
 from abc import abstractmethod
 from collections.abc import Callable, Mapping
@@ -28,7 +29,7 @@ from umbel.script.errors import FrozenChanged, ScriptError
 from umbel.script.messages import Nothing, Trained, Validated
 from umbel.script.reported_values import convert_to_floats
 from umbel.script.run import Epoch, ScriptRound, ScriptRun, Stage, Work
-from umbel.sdk.api import WrongResult
+from umbel.sdk.api import Unsupported, WrongResult
 from umbel.sdk.reported_metrics import ScriptMetrics
 
 # Why a `report` after the loop cannot publish a value.
@@ -39,7 +40,8 @@ NOT_PUBLISHED = {
     "no evaluation": "the job has not asked this silo to evaluate a closing round",
     "changed after closing": "the weights are not those that the closing round has made; load them before `exchange`",
     "same closing": "the closing round has sent unchanged weights, so published metrics keep their values; give the "
-    "results of a test set new names in spec.metrics, such as test_loss, and restore weights with `load_state_dict`",
+    "results of a test set new names in spec.metrics, as in {name: test_loss, mean: true}, and restore weights with "
+    "`load_state_dict`",
     "withheld": "the job has withheld the result; check that the examples reach spec.privacy.minCohort and "
     "minExamples, and that the call comes within spec.evaluation.timeoutSeconds",
 }
@@ -92,6 +94,21 @@ class EndingRun(ScriptRun):
                 ended=True, cut_short=self.was_cut_short, late_report=self._has_unsent_work and not self.is_test_silo
             )
         )
+
+    def end_after_error(self, error: BaseException) -> None:
+        """Runs the closing round if it is due, so that an error after the loop does not cost the best weights.
+
+        Its evaluation is left to the corrected script, which may have a final `report`. An error inside the loop ends
+        the generator of `rounds` just as a `break` does, so then only a later change of the weights counts.
+        """
+        self.send_closing_answer()
+        has_left_loop = self._stage is Stage.AFTER_LOOP and (self.has_trained or self._left_with_global_model)
+        if not has_left_loop or self.is_test_silo or isinstance(error, Unsupported):
+            return
+        final = self._classify_weights()
+        if final is FinalWeights.RESTORED or self._client.task.has_masks:  # other weights may be unfinished
+            with contextlib.suppress(Unsupported):  # the script's own error is reported
+                self._close_if_due(final, reports=False)
 
     # ---- the closing round
 
@@ -165,7 +182,8 @@ class EndingRun(ScriptRun):
         if self._stage is not Stage.CLOSED:
             return super()._answer_training(trained, save)
         # A cast after the loop has cost no training any precision.
-        super()._answer_training(self._describe_closing(trained._replace(closing=True, narrowed="")), save)
+        trained = trained._replace(closing=True, unasked=self._closes_unasked, narrowed="")
+        super()._answer_training(self._describe_closing(trained), save)
         return self._round_to_close
 
     def _take_closing_model(self) -> None:

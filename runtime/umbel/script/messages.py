@@ -189,6 +189,7 @@ class Trained(NamedTuple):
     best_round: int = 0
     by_trainer: bool = False
     restored_round: int = 0
+    unasked: bool = False  # the script has not asked for the closing round
     counts_steps: bool = False
 
 

@@ -148,6 +148,7 @@ class ScriptRun(ABC):
         self._has_second_report = False  # `report` was called twice for the current item
         self._checked_at_break = False  # all frozen values were compared when the script left its loop
         self._change_at_break: FrozenChanged | None = None  # what that has found
+        self._left_with_global_model = False  # the script has left its loop early, between two rounds
         # In a test silo:
         self._closing_answer: Validated | Nothing | None = None  # see `_answer_as_test_silo`
         self._answered_digest = b""  # that of the model in the last evaluation that was answered
@@ -219,6 +220,8 @@ class ScriptRun(ABC):
             self._end_training()
         except GeneratorExit:
             self._check_frozen_at_break()
+            with contextlib.suppress(ScriptError):
+                self._left_with_global_model = self._round is None and not self._model.has_changed()
             raise
         finally:
             self._optimizer_hooks.close()
@@ -321,7 +324,7 @@ class ScriptRun(ABC):
         """Sends the update. Returns whether the next task is another attempt at the same round."""
         # An epoch that the script has ended by itself is complete, even if its loader had more batches.
         planned = current.planned if paused else current.done
-        self._model.replaced.check(current.number, self._model.differs_in_parameters)
+        self._model.replaced.check()
         checkpoint, save = self._prepare_checkpoint(current, paused=paused)
         trained = Trained(
             metrics=metrics,

@@ -19,6 +19,7 @@ class CallReport:
     best_round: int = 0  # with the next two: what those weights are; see `umbel.rounds.scripts`
     by_trainer: bool = False
     restored_round: int = 0
+    unasked: bool = False  # the script has not asked for the closing round
 
     def add(self, *remarks: Remark) -> None:
         self.remarks += remarks

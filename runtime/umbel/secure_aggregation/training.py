@@ -25,7 +25,15 @@ MASKED = "masked"  # the codec in the header of a masked update
 
 # The only fields that are copied into what the server gets.
 PLAIN_EVALUATION_FIELDS = ("job_uid", "round", "attempt", "epoch", "columns")
-PLAIN_UPDATE_FIELDS = (*PLAIN_EVALUATION_FIELDS, "receipt", "resumed", "closing", "by_trainer", "lost_rounds")
+PLAIN_UPDATE_FIELDS = (
+    *PLAIN_EVALUATION_FIELDS,
+    "receipt",
+    "resumed",
+    "closing",
+    "by_trainer",
+    "unasked",
+    "lost_rounds",
+)
 
 
 def mask_update(

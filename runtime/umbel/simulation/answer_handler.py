@@ -104,6 +104,7 @@ class AnswerHandler:
             columns=notes.columns,
             best_round=best_round,
             by_trainer=notes.by_trainer,
+            unasked=notes.unasked,
             restored_round=0 if self._has_masks else notes.restored_round,  # it may depend on the silo's rows
         )
         self.arriving = trained.states[place]

@@ -608,7 +608,7 @@ class UpdateFrame(_message.Message):
     def __init__(self, header: _Optional[_Union[UpdateHeader, _Mapping]] = ..., data: _Optional[bytes] = ..., commit: _Optional[_Union[Commit, _Mapping]] = ...) -> None: ...
 
 class UpdateHeader(_message.Message):
-    __slots__ = ("job_uid", "round", "attempt", "epoch", "length", "steps_done", "steps_planned", "gradients", "scalars", "codec", "receipt", "buffer_values", "cut_short", "columns", "resumed", "closing", "best_round", "by_trainer", "restored_round", "lost_rounds", "means_checked", "offset")
+    __slots__ = ("job_uid", "round", "attempt", "epoch", "length", "steps_done", "steps_planned", "gradients", "scalars", "codec", "receipt", "buffer_values", "cut_short", "columns", "resumed", "closing", "best_round", "by_trainer", "restored_round", "unasked", "lost_rounds", "means_checked", "offset")
     class ScalarsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -635,6 +635,7 @@ class UpdateHeader(_message.Message):
     BEST_ROUND_FIELD_NUMBER: _ClassVar[int]
     BY_TRAINER_FIELD_NUMBER: _ClassVar[int]
     RESTORED_ROUND_FIELD_NUMBER: _ClassVar[int]
+    UNASKED_FIELD_NUMBER: _ClassVar[int]
     LOST_ROUNDS_FIELD_NUMBER: _ClassVar[int]
     MEANS_CHECKED_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -657,10 +658,11 @@ class UpdateHeader(_message.Message):
     best_round: int
     by_trainer: bool
     restored_round: int
+    unasked: bool
     lost_rounds: int
     means_checked: bool
     offset: int
-    def __init__(self, job_uid: _Optional[str] = ..., round: _Optional[int] = ..., attempt: _Optional[int] = ..., epoch: _Optional[int] = ..., length: _Optional[int] = ..., steps_done: _Optional[int] = ..., steps_planned: _Optional[int] = ..., gradients: bool = ..., scalars: _Optional[_Mapping[str, float]] = ..., codec: _Optional[str] = ..., receipt: _Optional[int] = ..., buffer_values: bool = ..., cut_short: bool = ..., columns: _Optional[_Iterable[str]] = ..., resumed: bool = ..., closing: bool = ..., best_round: _Optional[int] = ..., by_trainer: bool = ..., restored_round: _Optional[int] = ..., lost_rounds: _Optional[int] = ..., means_checked: bool = ..., offset: _Optional[int] = ...) -> None: ...
+    def __init__(self, job_uid: _Optional[str] = ..., round: _Optional[int] = ..., attempt: _Optional[int] = ..., epoch: _Optional[int] = ..., length: _Optional[int] = ..., steps_done: _Optional[int] = ..., steps_planned: _Optional[int] = ..., gradients: bool = ..., scalars: _Optional[_Mapping[str, float]] = ..., codec: _Optional[str] = ..., receipt: _Optional[int] = ..., buffer_values: bool = ..., cut_short: bool = ..., columns: _Optional[_Iterable[str]] = ..., resumed: bool = ..., closing: bool = ..., best_round: _Optional[int] = ..., by_trainer: bool = ..., restored_round: _Optional[int] = ..., unasked: bool = ..., lost_rounds: _Optional[int] = ..., means_checked: bool = ..., offset: _Optional[int] = ...) -> None: ...
 
 class Held(_message.Message):
     __slots__ = ("offset",)

@@ -1,4 +1,4 @@
-"""Random Fourier features. The shuffle before them uses as many random numbers as the silo has rows."""
+"""Random Fourier features. They have a seed, since the shuffle uses as many random numbers as the silo has rows."""
 
 import torch
 from regression import linear, mse, tensors
@@ -21,6 +21,7 @@ class Fourier(torch.nn.Module):
         return self.head((rows @ self.projection + self.phases).cos() / 4)
 
 
+torch.manual_seed(0)
 model = Fourier()
 optimizer = torch.optim.SGD(model.parameters(), lr=0.1)
 for _ in script.rounds(range(3), model, examples=len(y), keep=[optimizer]):

@@ -40,3 +40,14 @@ def test_a_closing_round_needs_no_room_in_the_total() -> None:
     for silo in ("s0", "s1", "s2", "s3"):
         play.tell(replace(make_full_update(silo, round=2), closing=True, best_round=1))
     assert last(play.done, do.Commit).round == 2
+
+
+@pytest.mark.parametrize("unasked", [False, True])
+def test_only_a_closing_round_that_was_asked_for_has_to_change_the_model(unasked: bool) -> None:
+    play = Play(job(app={"script": "train.py"}, rounds={"total": 1}))
+    play.join_all()
+    play.whole_round(loss=1.0)
+    for silo in ("s0", "s1", "s2", "s3"):
+        play.tell(replace(make_full_update(silo, round=2), closing=True, unasked=unasked))
+    play.tell(ev.Committed(2, 1, changed=False))
+    assert play.engine.snapshot().get("closed_unchanged", False) != unasked

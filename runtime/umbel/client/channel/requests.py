@@ -118,6 +118,7 @@ class TrainingReply:
     best_round: int = 0
     by_trainer: bool = False
     restored_round: int = 0
+    unasked: bool = False
     lost_rounds: int = 0
     reply_bound: float = 0.0  # see `Algorithm.reply_bound`
 

@@ -183,6 +183,7 @@ def reply(running: RunningTask, job_uid: str, result: Result, length: int, codec
         closing=result.closing,
         best_round=result.best_round,
         by_trainer=result.by_trainer,
+        unasked=result.unasked,
         restored_round=result.restored_round,
         lost_rounds=result.lost_rounds,
         gradients=result.gradients,

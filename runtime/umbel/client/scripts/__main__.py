@@ -78,7 +78,7 @@ def main() -> int:
     except BaseException as error:
         if not isinstance(error, SystemExit) or error.code:
             if script._run is not None and silo.ranks == 1:  # an answer waits for all ranks, and others may have hung
-                script._run.send_closing_answer()
+                script._run.end_after_error(error)
             after_loop = script._run is not None and script._run.has_trained
             silo.send(_failed(error, os.path.basename(file))._replace(after_loop=after_loop))
             return 1

@@ -270,6 +270,7 @@ class ScriptClient(Client):
         counter.report.closing = trained.closing
         counter.report.best_round = trained.best_round
         counter.report.by_trainer = trained.by_trainer
+        counter.report.unasked = trained.unasked
         counter.report.restored_round = trained.restored_round
         if trained.narrowed:
             counter.report.add(Remark(NARROWED, f"{trained.narrowed!r} {NARROWED}"))

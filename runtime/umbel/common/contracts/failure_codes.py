@@ -130,10 +130,10 @@ STATE_NOT_KEPT: Final = _define(
 )
 CONSTANT_REPLACED: Final = _define(
     "ConstantReplaced",
-    "the model has a constant, such as a feature mean, that the script makes differently from a silo's data than from "
-    "spec.app.sample, so the sample's values would replace the silo's",
-    "compute it with spec.prepare, or keep each silo's own by naming it in spec.model.localParameters; if it is "
-    "random, set a seed just before it is drawn",
+    "the model has a tensor that round 1 does not train, such as a feature mean, and that the script makes differently "
+    "from a silo's data than from spec.app.sample, so the sample's values would replace the silo's",
+    "start a new job that computes it with spec.prepare, or keeps each silo's own by naming it in "
+    "spec.model.localParameters; if it is random, set a seed just before it is drawn",
 )
 REPORT_BEFORE_EXCHANGE: Final = _define(
     "ReportBeforeExchange",
