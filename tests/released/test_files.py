@@ -5,9 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 from typing import cast
 
+import pytest
 import yaml
 
-from umbel.job import load, resolve
+from umbel.job import JobError, load, resolve
+from umbel.manifest.migration import DEFAULTS_OF_0_10, migrate
 from umbel_operator.agent.settings import site
 
 from .releases import files, kept
@@ -17,9 +19,19 @@ from .releases import files, kept
 def test_manifests(file: Path) -> None:
     given = yaml.safe_load(file.read_text())
     metrics = given["spec"].pop("metrics", [])
-    read = resolve(load(file)).model_dump(mode="json", by_alias=True)
+    read = resolve(migrate(load(file), DEFAULTS_OF_0_10)).model_dump(mode="json", by_alias=True)
     assert kept(given, read)
     assert all(any(kept(metric, found) for found in read["spec"]["metrics"]) for metric in metrics)
+
+
+@files("manifests/*.yaml")
+def test_manifests_start_new_jobs(file: Path) -> None:
+    steps = yaml.safe_load(file.read_text())["spec"].get("analysis", {}).get("steps", ())
+    if any("trees" in step for step in steps):  # the changelog has the upgrade step
+        with pytest.raises(JobError, match=r"spec\.analysis\.results: Exact"):
+            resolve(load(file))
+    else:
+        resolve(load(file))
 
 
 @files("sites/*.yaml")

@@ -26,9 +26,9 @@ from umbel.client.reporting.time_totals import Timekeeper
 from umbel.common.backoff import Backoff
 from umbel.errors import CliError
 
+from .fake_hub import Hub, OneTensor
 from .fakes import FakeSession, in_a_thread
 from .polling import TICK, until
-from .test_successive_jobs import Hub, OneTensor
 
 NOISE = json.dumps({"unit": "Member", "max_participations": BOUND})
 
