@@ -31,6 +31,7 @@ from umbel.rounds.saved_state import BEST_LOST, CLOSED_WITHOUT, NOT_CLOSED, TOO_
 from umbel.rounds.state import State
 
 NO_NEW_ROUND = "; the loop of a job with spec.continueFrom also has the earlier job's epochs, so raise their number"
+CORRECT_AND_RESUME = "correct the script, and resume a local run with `umbel run --resume DIR`"
 NO_COMMON_MODEL = "too few scripts have ended with the same best model"
 CHOOSE_TOGETHER = (
     "base early stopping and the best epoch on what `report` returns, or if silos may miss rounds or lose files, set "

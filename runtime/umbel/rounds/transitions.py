@@ -439,6 +439,8 @@ def abandon(state: State, attempt: Attempt, reason: str, outcomes: do.RoundOutco
         causes = failure_causes(state.job, attempt, outcomes)
         if causes:
             message += f" ({causes})"
+        if reason == reasons.FAILED_AFTER_LOOP:
+            message += f"; {scripts.CORRECT_AND_RESUME}"
         state.end = do.Finish(job_states.FAILED, reasons.TOO_MANY_ABANDONED, message)
 
 

@@ -10,6 +10,7 @@ from umbel.common.contracts.closing_round import LOST_BEST
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 from umbel.rounds.attempt import DONE
+from umbel.rounds.reasons import FAILED_AFTER_LOOP
 
 from .play import Play, job, last, make_full_update
 
@@ -31,6 +32,16 @@ def test_a_closing_round_that_did_not_happen_is_explained(best_round: int, expla
             play.tell(ev.Declined(silo, ending.round, ending.attempt, evaluation=False, reason=DONE))
     assert play.phase == "Complete"
     assert explanation in play.engine.view(play.now).message
+
+
+def test_a_failure_after_the_loop_says_how_to_go_on() -> None:
+    play = Play(job(app={"script": "train.py"}, rounds={"total": 5, "maxConsecutiveAbandoned": 1}))
+    play.join_all()
+    play.whole_round(loss=1.0)
+    for silo in ("s0", "s1", "s2", "s3"):
+        play.decline(silo, reason=FAILED_AFTER_LOOP)
+    assert play.phase == "Failed"
+    assert "--resume" in play.engine.view(play.now).message
 
 
 def test_a_closing_round_needs_no_room_in_the_total() -> None:

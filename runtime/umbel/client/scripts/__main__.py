@@ -22,6 +22,7 @@ from umbel import script
 from umbel.client.environment.gpu_sharing import release_cache
 from umbel.client.environment.user_process import StartedBy, prepared
 from umbel.client.scripts.start import ScriptStart, SharedModel
+from umbel.common.contracts.failure_codes import CLOSED_AFTER_ERROR
 from umbel.common.contracts.failure_report import CODE, Failure, add_remedy
 from umbel.common.processes import lifeline, scheduler
 from umbel.errors import described, place_of
@@ -31,7 +32,7 @@ from umbel.script.errors import FrozenChanged
 from umbel.script.evaluating_run import EvaluatingRun
 from umbel.script.loop_run import LoopRun
 from umbel.script.messages import EndedBadly
-from umbel.sdk.api import Unsupported
+from umbel.sdk.api import Unsupported, WrongResult
 
 NO_LOOP = (
     "{} exited before its first round; loop over `umbel.script.rounds(…)`, or `attach` its trainer, and do that in "
@@ -77,10 +78,7 @@ def main() -> int:
         raise
     except BaseException as error:
         if not isinstance(error, SystemExit) or error.code:
-            if script._run is not None and silo.ranks == 1:  # an answer waits for all ranks, and others may have hung
-                script._run.end_after_error(error)
-            after_loop = script._run is not None and script._run.has_trained
-            silo.send(_failed(error, os.path.basename(file))._replace(after_loop=after_loop))
+            _end_after_error(error, silo, os.path.basename(file))
             return 1
     received = ending_signal()
     if received:
@@ -96,6 +94,17 @@ def main() -> int:
         silo.send(_failed(error, os.path.basename(file))._replace(text=f"{os.path.basename(file)}: {error}"))
         return 1
     return 0
+
+
+def _end_after_error(error: BaseException, silo: ClientLink, name: str) -> None:
+    run = script._run
+    if run is not None and silo.ranks == 1:  # an answer waits for all ranks, and others may have hung
+        run.end_after_error(error)
+    failed = _failed(error, name)
+    if run is not None and run.has_closed_during(error):  # a restart would skip the loop, and end well
+        wrong = WrongResult(CLOSED_AFTER_ERROR, failed.text)
+        failed = _failed(wrong, name)
+    silo.send(failed._replace(after_loop=run is not None and run.is_after_loop(error)))
 
 
 def _mapped(shared: SharedModel) -> dict[str, Any]:

@@ -77,7 +77,8 @@ CODE_KEEPS_FAILING: Final = _define(
 METRIC_NOT_POOLED: Final = _define(
     "MetricNotPooled",
     "a metric is a plain number, and its mean over the silos need not be its value on the pooled data",
-    "compute it with umbel.metrics, or set mean: true in spec.metrics if it is a mean over examples",
+    "compute it with umbel.metrics (in Keras, inside umbel.keras.ComputeMetrics), or set mean: true in spec.metrics if "
+    "it is a mean over examples",
 )
 METRIC_NOT_COUNTED: Final = _define(
     "MetricNotCounted",
@@ -134,6 +135,12 @@ CONSTANT_REPLACED: Final = _define(
     "from a silo's data than from spec.app.sample, so the sample's values would replace the silo's",
     "start a new job that computes it with spec.prepare, or keeps each silo's own by naming it in "
     "spec.model.localParameters; if it is random, set a seed just before it is drawn",
+)
+CLOSED_AFTER_ERROR: Final = _define(
+    "ClosedAfterError",
+    "an error has ended the script's loop, and a `finally` or `except` block has then started the closing round, so "
+    "the training is incomplete",
+    "correct that error, call `report` and `exchange` outside such blocks, and start a new job",
 )
 REPORT_BEFORE_EXCHANGE: Final = _define(
     "ReportBeforeExchange",
