@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 from unittest import mock
 
@@ -143,3 +144,17 @@ def assert_equal(model: dict[str, Any], expected: dict[str, Any], atol: float = 
     assert model.keys() - {"rates"} == expected.keys() - {"rates"}
     for name in model.keys() - {"rates"}:
         np.testing.assert_allclose(model[name], expected[name], rtol=0, atol=atol, err_msg=name)
+
+
+class ClosingSilo(PlayedSilo):
+    """A played silo that records the closing updates."""
+
+    def __init__(self, folder: Path, model: dict[str, Any], **task: Any) -> None:
+        super().__init__(**task)
+        self.task, self.checkpoints, self.model = ScriptTask("initial"), folder, model
+        self.closings: list[Trained] = []
+
+    def answer(self, answer: Any, tensors: Any = (), save: Any = None) -> None:
+        if isinstance(answer, Trained) and answer.closing:
+            self.closings.append(answer)
+        super().answer(answer, tensors, save)

@@ -10,27 +10,14 @@ import numpy as np
 import pytest
 
 from umbel.script.loop_run import LoopRun
-from umbel.script.messages import ScriptTask, Trained
 from umbel.sdk.api import WrongResult
 
-from .played_silo import PlayedSilo
+from .played_silo import ClosingSilo
 
 pytestmark = pytest.mark.essential
 
 
-class NotingSilo(PlayedSilo):
-    def __init__(self, folder: Path, model: dict[str, Any], **task: Any) -> None:
-        super().__init__(**task)
-        self.task, self.checkpoints, self.model = ScriptTask("initial"), folder, model
-        self.closings: list[Trained] = []
-
-    def answer(self, answer: Any, tensors: Any = (), save: Any = None) -> None:
-        if isinstance(answer, Trained) and answer.closing:
-            self.closings.append(answer)
-        super().answer(answer, tensors, save)
-
-
-def train(silo: NotingSilo, model: dict[str, Any], ending: str = "") -> LoopRun:
+def train(silo: ClosingSilo, model: dict[str, Any], ending: str = "") -> LoopRun:
     """Adds 1 to ``w`` in each of three epochs."""
     run = LoopRun(silo)  # type: ignore[arg-type]
     with contextlib.suppress(OSError):
@@ -50,14 +37,14 @@ def train(silo: NotingSilo, model: dict[str, Any], ending: str = "") -> LoopRun:
 def test_an_untrained_tensor_is_refused_before_any_update(tmp_path: Path, first_weight: float) -> None:
     """The means are those of standardized columns, which no statistic tells from two random draws."""
     own, of_sample = np.random.default_rng(0).normal(size=(2, 100))
-    silo = NotingSilo(tmp_path, {"mean": of_sample, "w": np.zeros(1)})
+    silo = ClosingSilo(tmp_path, {"mean": of_sample, "w": np.zeros(1)})
     with pytest.raises(WrongResult, match=r"\('mean'\)") as raised:
         train(silo, {"mean": own, "w": np.full(1, first_weight)})
     assert (raised.value.code.name, silo.steps) == ("ConstantReplaced", [])
 
 
 def test_a_trained_tensor_is_only_initialized(tmp_path: Path) -> None:
-    silo = NotingSilo(tmp_path, {"table": np.ones(2), "w": np.zeros(1)})
+    silo = ClosingSilo(tmp_path, {"table": np.ones(2), "w": np.zeros(1)})
     train(silo, {"table": np.ones(2), "w": np.full(1, 0.3)})
     assert silo.model["w"].item() == 3
 
@@ -77,7 +64,7 @@ def test_a_trained_tensor_is_only_initialized(tmp_path: Path) -> None:
 def test_an_error_after_the_loop_does_not_cost_the_closing_round(
     tmp_path: Path, ending: str, final: float, has_masks: bool, expected: float | None
 ) -> None:
-    silo, model = NotingSilo(tmp_path, {"w": np.zeros(1)}, has_masks=has_masks), {"w": np.zeros(1)}
+    silo, model = ClosingSilo(tmp_path, {"w": np.zeros(1)}, has_masks=has_masks), {"w": np.zeros(1)}
     run = train(silo, model, ending)
     model["w"][:] = final
     run.end_after_error(OSError())
@@ -86,7 +73,7 @@ def test_an_error_after_the_loop_does_not_cost_the_closing_round(
 
 @pytest.mark.parametrize("asks", [False, True])
 def test_a_closing_update_says_whether_the_script_has_asked_for_it(tmp_path: Path, asks: bool) -> None:
-    silo = NotingSilo(tmp_path, {"w": np.zeros(1)})
+    silo = ClosingSilo(tmp_path, {"w": np.zeros(1)})
     run = train(silo, {"w": np.zeros(1)})
     if asks:
         run.exchange({})

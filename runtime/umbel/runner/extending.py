@@ -65,7 +65,7 @@ def try_again(run: RunDirectory, job: FederatedJob) -> None:
     at a deadline that has been raised since."""
     state = _stored_state(run)
     saved = SavedState.from_json(state["engine"]) if state else SavedState()
-    _refuse_final_failure(saved)
+    _refuse_replaced_constant(saved)
     has_time_again = saved.reason == DEADLINE_EXCEEDED and job.spec.active_deadline_seconds > saved.active_seconds
     if saved.reason not in REMEDIABLE and not has_time_again:
         return
@@ -85,12 +85,11 @@ def try_again(run: RunDirectory, job: FederatedJob) -> None:
         store.update_state(state)
 
 
-def _refuse_final_failure(saved: SavedState) -> None:
-    """A resumed script would not find these again: it checks its constants only in round 1, which a quorum of other
-    silos may have committed, and it skips its loop after a closing round."""
-    for code in (failure_codes.CONSTANT_REPLACED, failure_codes.CLOSED_AFTER_ERROR):
-        if saved.reason == code.name:
-            raise CliError(f"a run that has failed with {code.name} cannot be resumed; {code.remedy}")
+def _refuse_replaced_constant(saved: SavedState) -> None:
+    """Scripts check their constants only in round 1, which a quorum of other silos may have committed."""
+    code = failure_codes.CONSTANT_REPLACED
+    if saved.reason == code.name:
+        raise CliError(f"a run that has failed with {code.name} cannot be resumed; {code.remedy}")
 
 
 def _stored_state(run: RunDirectory) -> dict[str, Any]:
@@ -144,7 +143,7 @@ def _reopen(store: CheckpointStore, job: FederatedJob) -> dict[str, Any]:
         return {}
     check_compatible(job, loaded)
     saved = SavedState.from_json(loaded.state["engine"])
-    _refuse_final_failure(saved)
+    _refuse_replaced_constant(saved)
     total = job.spec.rounds.total
     is_complete = saved.outcome == job_states.COMPLETE
     rewinds = is_complete and saved.is_closed

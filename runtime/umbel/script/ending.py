@@ -27,7 +27,6 @@ from typing import Any
 from umbel.common.contracts import failure_codes
 from umbel.script.client_link import ClientLink
 from umbel.script.errors import FrozenChanged, ScriptError
-from umbel.script.loop_exit import LoopExit, list_chain
 from umbel.script.messages import Nothing, Trained, Validated
 from umbel.script.reported_values import convert_to_floats
 from umbel.script.run import Epoch, ScriptRound, ScriptRun, Stage, Work
@@ -68,8 +67,7 @@ class EndingRun(ScriptRun):
         self._closed_otherwise = False  # its model is not the one that the script has sent unasked
         self._closing_validation: Validated | None = None  # an earlier one of the closing round's model
         self._has_unsent_work = False  # the job lacks a change of the weights, or a `report`, from after the loop
-        self._exit: LoopExit | None = None  # where the script has left its loop early
-        self._errors_at_closing: list[BaseException] = []  # the loop's, if their handler has begun the closing round
+        self._closes_in_handler = False  # the loop was left early, and an exception was pending at the closing round
 
     @abstractmethod
     def _find_round(self, digest: bytes) -> int:
@@ -102,31 +100,25 @@ class EndingRun(ScriptRun):
     def end_after_error(self, error: BaseException) -> None:
         """Runs the closing round if it is due, so that an error after the loop does not cost the best weights.
 
-        Its evaluation is left to the corrected script, which may have a final `report`. No closing round follows an
-        error of the loop itself, since a restart would then skip the rest of the training.
+        Its evaluation is left to the corrected script, which may have a final `report`. An error inside the loop ends
+        the generator of `rounds` just as a `break` does, so then only a later change of the weights counts.
         """
         self.send_closing_answer()
         has_left_loop = self._stage is Stage.AFTER_LOOP and (self.has_trained or self._left_with_global_model)
-        if not (has_left_loop and self.is_after_loop(error)) or self.is_test_silo or isinstance(error, Unsupported):
+        if not has_left_loop or self.is_test_silo or isinstance(error, Unsupported):
             return
         final = self._classify_weights()
         if final is FinalWeights.RESTORED or self._client.task.has_masks:  # other weights may be unfinished
             with contextlib.suppress(Unsupported):  # the script's own error is reported
                 self._close_if_due(final, reports=False)
 
-    def is_after_loop(self, error: BaseException) -> bool:
-        """Whether the error is known to come from the code after the training."""
-        return self.has_trained or (self._exit is not None and not any(map(self._exit.is_caused_by, list_chain(error))))
+    @property
+    def may_have_closed_too_early(self) -> bool:
+        """Whether an error, and not a `break`, may have led to the closing round, as through a `finally` block."""
+        return self._stage is Stage.CLOSED and self._closes_in_handler
 
-    def has_closed_during(self, error: BaseException) -> bool:
-        """Whether the script has sent a closing update while this error of its loop was on its way, as in `finally`."""
-        return self._stage is Stage.CLOSED and any(own in self._errors_at_closing for own in list_chain(error))
-
-    def _note_errors_at_closing(self) -> None:
-        """Only the script's end shows whether it handles them, as when it stops early by an exception."""
-        error = sys.exception()
-        if error is not None and not (self.is_test_silo or self.is_after_loop(error)):
-            self._errors_at_closing = list_chain(error)
+    def _note_pending_error(self) -> None:
+        self._closes_in_handler |= sys.exception() is not None and not (self.has_trained or self.is_test_silo)
 
     # ---- the closing round
 
@@ -155,7 +147,7 @@ class EndingRun(ScriptRun):
                 self._close_as_test_silo()
                 self._take_closing_model()
             return
-        self._note_errors_at_closing()
+        self._note_pending_error()
         if not (self.has_trained or self._checked_at_break):
             self._end_training()
         has_open_work = final is FinalWeights.OTHER and self._round is not None and self._round.work is Work.COUNTS
@@ -171,7 +163,7 @@ class EndingRun(ScriptRun):
 
     def _run_closing_round(self, metrics: Mapping[str, float]) -> None:
         """Sends what the script has made of its weights since its loop, such as its best ones."""
-        self._note_errors_at_closing()
+        self._note_pending_error()
         self._end_training()
         self._stage = Stage.CLOSED
         self._epoch = Epoch.EXCHANGED

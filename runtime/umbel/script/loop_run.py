@@ -28,7 +28,6 @@ from umbel.script.checkpoint import KeptObjects, LoopPosition, NotSaved, new_fol
 from umbel.script.client_link import ClientLink
 from umbel.script.ending import EndingRun
 from umbel.script.errors import ScriptError
-from umbel.script.loop_exit import find_exit
 from umbel.script.messages import Checkpoint, Trained
 from umbel.script.run import Epoch, ScriptRound, Stage, Work
 from umbel.script.weights import TreeWeights, Weights
@@ -80,12 +79,8 @@ class LoopRun(EndingRun):
         if self._client.task.saved:
             self._resume(self._client.task.saved, numbered)
         with self._in_loop(), self._kept.check.watching():
-            try:
-                if not self._closed_before_restart:
-                    yield from self._run_items(numbered, every)
-            except GeneratorExit:
-                self._exit = find_exit()
-                raise
+            if not self._closed_before_restart:
+                yield from self._run_items(numbered, every)
 
     def _run_items(self, numbered: Iterator[tuple[int, T]], every: int) -> Iterator[T]:
         """Yields the items, and begins a round whenever none is open. The script's loop body runs at the ``yield``."""

@@ -110,15 +110,6 @@ def test_the_final_evaluation_is_repeated_unless_it_has_released_a_value(
     assert history == [record["round"] for record in state["board"]["rounds"]] == ([1] if is_repeated else [1, 2])
 
 
-def test_a_run_that_has_closed_after_an_error_is_not_resumed(tmp_path: Path) -> None:
-    run = make_run(tmp_path, {})
-    failed = SavedState(committed=3, outcome="Failed", reason="ClosedAfterError")
-    store = CheckpointStore(run.server_state / "checkpoints", run.facts.uid)
-    store.save(3, LAYOUT.empty(), LAYOUT, {}, {"engine": failed.to_json()})
-    with pytest.raises(CliError, match="start a new job"):
-        try_again(run, resolve(load(run.job)))
-
-
 def test_a_job_with_a_replaced_constant_never_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     run = make_run(tmp_path, {})
     failed = SavedState(committed=3, outcome="Failed", reason="ConstantReplaced")

@@ -101,10 +101,9 @@ def _end_after_error(error: BaseException, silo: ClientLink, name: str) -> None:
     if run is not None and silo.ranks == 1:  # an answer waits for all ranks, and others may have hung
         run.end_after_error(error)
     failed = _failed(error, name)
-    if run is not None and run.has_closed_during(error):  # a restart would skip the loop, and end well
-        wrong = WrongResult(CLOSED_AFTER_ERROR, failed.text)
-        failed = _failed(wrong, name)
-    silo.send(failed._replace(after_loop=run is not None and run.is_after_loop(error)))
+    if run is not None and run.may_have_closed_too_early:  # a restart would skip the loop, and end well
+        failed = _failed(WrongResult(CLOSED_AFTER_ERROR, failed.text), name)._replace(exception=failed.exception)
+    silo.send(failed._replace(after_loop=run is not None and run.has_trained))
 
 
 def _mapped(shared: SharedModel) -> dict[str, Any]:

@@ -138,9 +138,8 @@ CONSTANT_REPLACED: Final = _define(
 )
 CLOSED_AFTER_ERROR: Final = _define(
     "ClosedAfterError",
-    "an error has ended the script's loop, and a `finally` or `except` block has then started the closing round, so "
-    "the training is incomplete",
-    "correct that error, call `report` and `exchange` outside such blocks, and start a new job",
+    "the script has left its loop early and has failed, so the job's final model may lack training",
+    "correct the error, and resume the run if the error came after the loop; otherwise start a new job",
 )
 REPORT_BEFORE_EXCHANGE: Final = _define(
     "ReportBeforeExchange",
