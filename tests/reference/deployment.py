@@ -251,7 +251,7 @@ class Deployment:
         if silo.can_reuse_for(task):
             result, answer = silo.last_outcome
             return result, replace(answer, reports=True)
-        self.trainings[action.silo, task.round] += not action.evaluation
+        self.trainings[action.silo, task.round] += not (action.evaluation or action.ending)
         silo.buffers.broadcast[:] = self.broadcasts[task.model_version]
         if task.model_codec not in ("", codecs.INT4):
             codecs.as_sent(task.model_codec, query.broadcast, silo.buffers.broadcast)
