@@ -271,8 +271,8 @@ class EngineDriver:
         """A pool's devices get 0. They are rarely selected twice in a row, so they should not work past a deadline."""
         return 0.0 if self._job.spec.pool else self.engine.timeout
 
-    def preflight(self, silo: str) -> pb.Preflight:
-        """Returns what a silo should try before round 1."""
+    def preflight(self, silo: str, model_codec: str) -> pb.Preflight:
+        """Returns what a silo should try before round 1. ``model_codec`` is the one agreed with its client."""
         spec = self._job.spec
         if spec.privacy.differential_privacy is not None:
             return pb.Preflight()
@@ -286,7 +286,12 @@ class EngineDriver:
             grace_seconds=0.0,
             exact=True,
         )
-        return pb.Preflight(task=self._task(first).task, evaluates=bool(spec.evaluation.every_rounds))
+        asked = pb.Preflight(task=self._task(first).task, evaluates=bool(spec.evaluation.every_rounds))
+        # A model that is evaluated first is sent exactly.
+        if spec.rounds.total and not spec.evaluation.initial and self.model.available(0, model_codec):
+            asked.model_codec = model_codec
+            asked.model_digest = self.model.digest_of(0, model_codec)
+        return asked
 
     def queue(self, step: Step) -> None:
         self._loop.call_soon_threadsafe(self._steps.put_nowait, step)

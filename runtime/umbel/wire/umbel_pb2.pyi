@@ -235,12 +235,16 @@ class Welcome(_message.Message):
     def __init__(self, protocol_version: _Optional[int] = ..., features: _Optional[_Iterable[str]] = ..., job: _Optional[str] = ..., job_uid: _Optional[str] = ..., epoch: _Optional[int] = ..., seed: _Optional[int] = ..., config_json: _Optional[str] = ..., local_parameters: _Optional[_Iterable[str]] = ..., model_layout: _Optional[_Union[Layout, _Mapping]] = ..., update_layout: _Optional[_Union[Layout, _Mapping]] = ..., max_upload_bytes: _Optional[int] = ..., metrics: _Optional[_Iterable[_Union[Metric, _Mapping]]] = ..., max_abs: _Optional[float] = ..., update_codec: _Optional[str] = ..., weight: _Optional[int] = ..., single_updates: bool = ..., algorithm: _Optional[_Union[Algorithm, _Mapping]] = ..., noise_json: _Optional[str] = ..., program: _Optional[_Union[Program, _Mapping]] = ..., initial_model: _Optional[str] = ..., subgroups: _Optional[_Mapping[str, Names]] = ..., preflight: _Optional[_Union[Preflight, _Mapping]] = ..., code: _Optional[_Mapping[str, str]] = ..., rest_seconds: _Optional[float] = ...) -> None: ...
 
 class Preflight(_message.Message):
-    __slots__ = ("task", "evaluates")
+    __slots__ = ("task", "evaluates", "model_codec", "model_digest")
     TASK_FIELD_NUMBER: _ClassVar[int]
     EVALUATES_FIELD_NUMBER: _ClassVar[int]
+    MODEL_CODEC_FIELD_NUMBER: _ClassVar[int]
+    MODEL_DIGEST_FIELD_NUMBER: _ClassVar[int]
     task: Task
     evaluates: bool
-    def __init__(self, task: _Optional[_Union[Task, _Mapping]] = ..., evaluates: bool = ...) -> None: ...
+    model_codec: str
+    model_digest: str
+    def __init__(self, task: _Optional[_Union[Task, _Mapping]] = ..., evaluates: bool = ..., model_codec: _Optional[str] = ..., model_digest: _Optional[str] = ...) -> None: ...
 
 class Algorithm(_message.Message):
     __slots__ = ("name", "parameters", "broadcasts", "replies")

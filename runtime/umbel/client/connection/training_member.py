@@ -280,8 +280,9 @@ class TrainingMember(Member):
             return "", b""
 
         async def fetch() -> None:
+            digest = welcome.preflight.model_digest or task.model_digest
             try:
-                await self._tasks.transfers.fetch(link, task.model_version, task.model_digest)
+                await self._tasks.transfers.fetch(link, task.model_version, digest, welcome.preflight.model_codec)
             except TransportError as error:  # the next Welcome says whether the model is still the first one
                 raise TransportError(str(error), retry=True) from None
 

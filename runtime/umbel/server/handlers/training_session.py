@@ -167,7 +167,8 @@ class TrainingSession(MemberSession):
         elif COMPARES_CODE in self._features:
             message.welcome.code.update(served_digests(self._job.spec.app.reference, self._sessions.code_paths))
         if self._driver.preflights.due():
-            message.welcome.preflight.CopyFrom(self._driver.preflight(self._silo))
+            model_codec = self._driver.model.agree(self._features)
+            message.welcome.preflight.CopyFrom(self._driver.preflight(self._silo, model_codec))
         return message
 
     def _open(self) -> Channel:
