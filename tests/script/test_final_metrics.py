@@ -43,6 +43,7 @@ for epoch in script.rounds(range(2), model, examples=50):
 MEAN_N = (10 * 1 + 20 * 2 + 30 * 3) / 60
 TEST_LOSS = (30 * 49 + 20 * 98 + 10 * 147) / 60
 METRICS = [{"name": "test_loss", "mean": True}]
+WITH_GAINS = {"rounds": {"total": 2}, "results": {"bySilo": True, "compareWith": ["Alone"]}}
 
 
 def make_study(folder: Path, ending: str) -> Study:
@@ -123,7 +124,7 @@ def read_closing(run: umbel.Run) -> dict[str, Any]:
 
 def test_an_unchanged_closing_round_keeps_the_gains_and_the_values_by_silo(tmp_path: Path) -> None:
     study = make_study(tmp_path, "script.exchange(); returned = script.report(10 * n, loss=n / 2, test_loss=49 * n)")
-    run = study.simulate("train.py", "{data}", metrics=METRICS, results={"bySilo": True, "compareWith": ["Alone"]})
+    run = study.simulate("train.py", "{data}", metrics=METRICS, **WITH_GAINS)
     by_silo = read_closing(run)["bySilo"]
     for n in (1, 2, 3):
         assert by_silo[f"silo-{n}"]["metrics"] == pytest.approx({"loss": n / 2, "test_loss": 49 * n})
@@ -134,7 +135,7 @@ def test_an_unchanged_closing_round_keeps_the_gains_and_the_values_by_silo(tmp_p
 
 def test_a_missing_gain_is_not_called_final_before_the_test_set(tmp_path: Path, capfd) -> None:
     study = make_study(tmp_path, "script.exchange(); returned = script.report(5, test_loss=49)")
-    run = study.simulate("train.py", "{data}", metrics=METRICS, results={"bySilo": True, "compareWith": ["Alone"]})
+    run = study.simulate("train.py", "{data}", metrics=METRICS, **WITH_GAINS)
     assert "after a closing round may still give one" in read_output(capfd)
     assert "no comparison" not in " ".join(run.warnings)
 
@@ -144,7 +145,7 @@ def test_a_final_report_without_new_names_keeps_the_gains_with_local_parameters(
     path = study.folder / "train.py"
     source = path.read_text().replace('{"w": np.zeros(1)}', '{"w": np.zeros(1), "own": np.zeros(1)}')
     path.write_text(source.replace("10 * n, loss=", "10 * n, auc=np.nan, loss="))  # the loop publishes no auc
-    spec = {"model": {"localParameters": ["own"]}, "results": {"bySilo": True, "compareWith": ["Alone"]}}
+    spec = {"model": {"localParameters": ["own"]}, **WITH_GAINS}
     run = study.simulate("train.py", "{data}", metrics=[{"name": "auc", "mean": True}], **spec)
     assert read_recorded(run) == pytest.approx({"loss": MEAN_N / 2})
     gains = json.loads((run.path / "model.record.json").read_text())["gains"]
