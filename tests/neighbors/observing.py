@@ -32,7 +32,7 @@ from safetensors.numpy import load_file
 import umbel
 from umbel.client.usercode.request_loop import serve
 from umbel.common.processes.child import StartedProcess
-from umbel.job import load, resolve
+from umbel.job import Metric, load, resolve
 from umbel.privacy.noise import Noise
 from umbel.report import page, records
 from umbel.secure_aggregation import masks
@@ -65,9 +65,9 @@ ROUNDS = 2
 WEIGHTS = 40_000  # enough for an update to be compressed
 AUTHORITY = pki.Authority.generate()
 SERVER_NAME = pki.server_name("neighbors", "default")
+MEAN = {"mean": True} if "mean" in Metric.model_fields else {}  # release 0.6.0 lacks the field
 METRICS = [
-    {"name": name, "min": 0, "max": 1, "better": "Higher", "mean": True}
-    for name in ("accuracy", "recall", "auc", "score")
+    {"name": name, "min": 0, "max": 1, "better": "Higher", **MEAN} for name in ("accuracy", "recall", "auc", "score")
 ]
 CLOCKS = re.compile(r"seconds|^(time|started|finished|ended|created)$", re.IGNORECASE)
 
