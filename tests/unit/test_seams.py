@@ -36,7 +36,7 @@ MAY_ASK_FOR_MASKS = {
     "rounds/queued_silos.py": "masks need the silos connected at the same time, so no round is held",
     "rounds/held_evaluations.py": "for the same reason, an evaluation is repeated instead of being held",
     "simulation/scripted_silos.py": "under masks, a script's closing round follows any change of its weights",
-    "server/storage/earlier_job.py": "a round that was unmasked cannot be repeated",
+    "server/storage/rewinding.py": "a round that was unmasked cannot be repeated",
     "rounds/view.py": "says so while silos are queued",
     "rounds/evaluation_attempt.py": "tracks the silos of an evaluation's secure sum",
     "rounds/judging.py": "explains why an evaluation's secure sum has failed",
