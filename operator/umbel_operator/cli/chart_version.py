@@ -2,23 +2,19 @@
 
 from __future__ import annotations
 
-import re
 from importlib.metadata import version
 
 import click
 
+from umbel.common.contracts.releases import is_newer
 from umbel.errors import CliError
 
 
 def _check(context: click.Context, option: click.Parameter, chart: str) -> None:
     own = version("umbel-operator")
-    if _minor(chart) > _minor(own):
+    if is_newer(chart, than=own):
         remedy = "set image.tag or image.digest to the chart's image"
         raise CliError(f"the chart has version {chart}, and this image has {own}; {remedy}")
-
-
-def _minor(text: str) -> list[int]:
-    return [int(part) for part in re.findall(r"\d+", text)[:2]]
 
 
 CHART_VERSION = click.option(

@@ -19,6 +19,7 @@ from umbel.common.contracts.protocol_features import (
     EXAMPLE_PRIVACY,
     HOLDS_UPDATES,
 )
+from umbel.common.contracts.releases import OLDEST_SUPPORTED, is_too_old
 from umbel.core.coordinator import Coordinator
 from umbel.job import FederatedJob
 from umbel.manifest.resolve import accepts_partial_updates
@@ -98,6 +99,15 @@ def refused(reason: str, seconds: float = 0.0) -> pb.Refused:
     spoken = " and ".join(map(str, PROTOCOL_VERSIONS))
     known = reason if reason in pb.RefusalReason.keys() else "NO_COMMON_VERSION"  # noqa: SIM118
     return pb.Refused(reason=known, message=message.format(versions=spoken), permanent=permanent, seconds=seconds)
+
+
+def refuse_old_client(hello: pb.Hello) -> pb.Refused | None:
+    """Returns the refusal of a Python client of an unsupported release. Other clients are judged by their features."""
+    software, _, version = hello.software.partition("/")
+    if software != "umbel-python" or not is_too_old(version):
+        return None
+    message = f"this client has Umbel {version:.40}, and the server needs {OLDEST_SUPPORTED} or newer; upgrade it"
+    return pb.Refused(reason=pb.NO_COMMON_VERSION, message=message, permanent=True)
 
 
 def features_needed(job: FederatedJob) -> set[str]:

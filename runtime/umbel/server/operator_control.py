@@ -6,6 +6,7 @@ import asyncio
 import math
 import time
 from collections.abc import Mapping
+from importlib.metadata import version
 from typing import Any, Protocol
 
 from umbel.common.contracts.pinned_keys import PinnedKeys
@@ -58,6 +59,7 @@ class OperatorControl:
         log: Log,
         waker: Waker | None = None,
     ) -> None:
+        self._about = {"version": version("umbel"), "editable": sorted(EDIT_BOUNDS)}
         self._waker = waker or Waker()
         self._driver = driver
         self._publication = publication
@@ -74,7 +76,7 @@ class OperatorControl:
         self._driver.feed(event)
 
     def status(self) -> dict[str, Any]:
-        status = self._publication.status(self._driver.view()) | {"editable": sorted(EDIT_BOUNDS)}
+        status = self._publication.status(self._driver.view()) | self._about
         return status | ({"handedOver": True} if self._has_handed_over else {})
 
     def ask_to_stay(self) -> None:

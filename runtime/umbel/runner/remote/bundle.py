@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Mapping
 from importlib import metadata
 from pathlib import Path
 from typing import Any, Self
 
+from packaging.version import Version
 from pydantic import BaseModel
 
 from umbel.common.contracts.job_code import digest_of
@@ -61,7 +61,7 @@ class RunBundle(BaseModel, frozen=True):
         try:
             content = json.loads(path.read_bytes())
             version = content["terms"]["version"]
-            if _release(version) <= _release(installed):
+            if Version(version) <= Version(installed):
                 return cls.model_validate(content)
         except OSError as error:
             raise CliError(f"{path}: {error.strerror}; {remedy}") from None
@@ -70,10 +70,6 @@ class RunBundle(BaseModel, frozen=True):
         raise CliError(
             f"{path}: the run uses Umbel {version}, and this machine has {installed}; install {version} here"
         )
-
-
-def _release(version: str) -> list[int]:
-    return [int(number) for number in re.findall(r"\d+", version)[:3]]
 
 
 def changed_files(folder: Path, digests: Mapping[str, str]) -> list[str]:

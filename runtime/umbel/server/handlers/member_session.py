@@ -90,12 +90,12 @@ class MemberSession(ABC):
         if isinstance(version, pb.Welcome):
             yield pb.ServerMessage(welcome=version)
             return
-        if isinstance(version, str):
+        if isinstance(version, pb.Refused):
             yield self._refuse(version)
             return
         delay = self._delay()
         if delay is not None:
-            yield self._refuse("COME_BACK", delay)
+            yield self._refuse(messages.refused("COME_BACK", delay))
             return
         yield self._welcome(version)
         channel = self._open()
@@ -108,23 +108,25 @@ class MemberSession(ABC):
             self._sessions.close(channel)
             self._leave(channel)
 
-    def _refuse(self, reason: str, seconds: float = 0.0) -> pb.ServerMessage:
+    def _refuse(self, refusal: pb.Refused) -> pb.ServerMessage:
         self._traffic.joins["refused"] += 1
-        return pb.ServerMessage(refused=messages.refused(reason, seconds))
+        return pb.ServerMessage(refused=refusal)
 
-    async def _greet(self, inbound: AsyncIterator[pb.ClientMessage]) -> int | str | pb.Welcome | None:
-        """Returns the protocol version that both sides speak, or the reason to refuse the client; None if it said
+    async def _greet(self, inbound: AsyncIterator[pb.ClientMessage]) -> int | pb.Refused | pb.Welcome | None:
+        """Returns the protocol version that both sides speak, or the refusal of the client; None if it said
         nothing, or only why it gives up. A client that only asks for the job's uid gets a Welcome with just that."""
         # Read Hello first. A client that is still writing when the stream ends does not get the refusal.
         first = await _next(inbound, HELLO_SECONDS)
         if not self._members.members_known:
-            return "NOT_READY"
+            return messages.refused("NOT_READY")
         if not self._members.is_member(self._silo):
-            return "NOT_A_MEMBER"
+            return messages.refused("NOT_A_MEMBER")
         if first is None:
             return None
         if first.WhichOneof("kind") != "hello":
-            return "PROTOCOL_ERROR"
+            return messages.refused("PROTOCOL_ERROR")
+        if refusal := messages.refuse_old_client(first.hello):
+            return refusal
         failure = failures.from_message(first.hello.failure)
         if failure:
             self._gave_up(failure)
@@ -133,9 +135,9 @@ class MemberSession(ABC):
             return pb.Welcome(job_uid=self._uid)
         reason = self._check_hello(first.hello)
         if reason:
-            return reason
+            return messages.refused(reason)
         self._note_features(first.hello)
-        return messages.common_version(first.hello.protocol_versions) or "NO_COMMON_VERSION"
+        return messages.common_version(first.hello.protocol_versions) or messages.refused("NO_COMMON_VERSION")
 
     def _unapproved(self, hello: pb.Hello) -> str | None:
         """Returns the reason to refuse a client that has not approved the job's terms, or None.
