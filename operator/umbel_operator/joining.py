@@ -18,7 +18,8 @@ from cryptography.x509.oid import NameOID
 
 from umbel.errors import UmbelError
 from umbel.manifest import document
-from umbel.manifest.text import read_text
+from umbel.manifest.errors import JobError
+from umbel.manifest.yaml_io import UniqueKeyLoader
 from umbel_operator.tunnel.protocol import SCHEME
 
 JOIN_PATH = "/v1/join"
@@ -89,13 +90,9 @@ def read_bundle(path: Path) -> Bundle:
         BundleError: If the file cannot be read, or is not a valid bundle.
     """
     try:
-        content = document.parse(str(path), read_text(path), yaml.SafeLoader)
-    except OSError as error:
-        raise BundleError(
-            f"{path}: cannot be read ({error.strerror}); specify the file created by `umbel silo invite`"
-        ) from None
-    except ValueError:
-        raise BundleError(f"{path}: not valid YAML; specify the file created by `umbel silo invite`") from None
+        content = document.read(path, "specify the file created by `umbel silo invite`", UniqueKeyLoader)
+    except JobError as error:
+        raise BundleError(str(error)) from None
     if not isinstance(content, dict) or content.get("kind") != BUNDLE_KIND:
         raise BundleError(f"{path}: kind: is not {BUNDLE_KIND}; specify the file created by `umbel silo invite`")
     fields = ("silo", "url", "trustDomain", "authorities", "token", "expires")

@@ -14,13 +14,11 @@ from importlib.metadata import entry_points
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol, Self
 
-import yaml
-
 from umbel.common import files
 from umbel.errors import CliError
 from umbel.job import Fault, FederatedJob, JobError, resolve
 from umbel.manifest.built import Job
-from umbel.manifest.read import mapping
+from umbel.manifest.read import document, mapping
 from umbel.runner.directory import RUNS, RunDirectory
 from umbel.runner.local import RunOutputs
 from umbel.runner.progress import Presenter
@@ -197,7 +195,7 @@ def submit(
         remedy = "build one with `umbel build FOLDER --push IMAGE`" + (", and pass it as image=" if text else "")
         raise JobError([Fault("spec.app.image", "is missing, and a hub runs only images", remedy)])
     # The manifest goes as it was written, so that the hub fills in its own defaults.
-    manifest = mapping(path) if text is None else yaml.safe_load(text)
+    manifest = mapping(path) if text is None else document(path, text)
     submitted = connect(kubeconfig, context).create(manifest, namespace or manifest["metadata"].get("namespace"))
     submitted.code = path.resolve().parent
     return submitted

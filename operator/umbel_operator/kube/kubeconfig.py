@@ -24,13 +24,11 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlsplit
 
-import yaml
-
 from umbel.common.imports import without_collection
 from umbel.errors import UmbelError
 from umbel.manifest import document
 from umbel.manifest.errors import JobError
-from umbel.manifest.text import read_text
+from umbel.manifest.yaml_io import KubeconfigLoader
 from umbel.wire import proxies
 from umbel_operator.kube.credential_plugin import PluginError, run_plugin
 
@@ -132,8 +130,9 @@ def kubeconfig(paths: Path | Sequence[Path], context: str | None = None, *, fore
 
     listed = (paths,) if isinstance(paths, Path) else paths
     file_names = ", ".join(map(str, listed))
+    advice = "specify a kubeconfig" + ("" if isinstance(paths, Path) else ", or set KUBECONFIG")  # a named file wins
     try:
-        config = _merge_files(listed)
+        config = _merge_files(listed, advice)
         context = context or config.current
         if config.contexts and context not in config.contexts:
             missing = f"context {context!r}" if context else "current context"
@@ -164,8 +163,7 @@ def kubeconfig(paths: Path | Sequence[Path], context: str | None = None, *, fore
     except (PluginError, _UnusableUser) as error:
         raise AccessError(f"{file_names}: {error}") from None
     except FileNotFoundError as error:
-        otherwise = "" if isinstance(paths, Path) else ", or set KUBECONFIG"  # a named file overrides the variable
-        raise AccessError(f"{error.filename}: no such file; specify a kubeconfig{otherwise}") from None
+        raise AccessError(f"{error.filename}: no such file; {advice}") from None
     except OSError as error:
         raise AccessError(f"{file_names}: cannot be read ({error.strerror}); specify a kubeconfig") from None
     except JobError as error:
@@ -183,9 +181,7 @@ class _Config:
         self.current = ""
         self._entries: dict[tuple[str, str], dict[str, Any]] = {}
 
-    def add(self, path: Path) -> None:
-        # A kubeconfig with many clusters may be larger than `document.read` allows.
-        parsed = document.parse(str(path), read_text(path), yaml.SafeLoader)
+    def add(self, path: Path, parsed: Any) -> None:
         self.current = self.current or parsed.get("current-context") or ""
         for group in ("clusters", "users", "contexts"):
             for entry in parsed.get(group) or ():
@@ -207,10 +203,10 @@ class _Config:
             raise ValueError(f"it has no {group[:-1]} {name!r}") from None
 
 
-def _merge_files(paths: Iterable[Path]) -> _Config:
+def _merge_files(paths: Iterable[Path], advice: str) -> _Config:
     config = _Config()
     for path in paths:
-        config.add(path)
+        config.add(path, document.read(path, advice, KubeconfigLoader))
     return config
 
 

@@ -6,8 +6,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-import yaml
-
 from umbel.job import FederatedJob
 from umbel.manifest.checks.defaults import describe_changed_defaults, describe_defaults
 from umbel.manifest.checks.risks import risks
@@ -45,7 +43,7 @@ def render_plan(
         text: The manifest's content, if an option has changed it.
         ranks: The number of ranks in each silo, or 0 for the largest number that the manifest requests.
     """
-    given = document(path) if text is None else yaml.safe_load(text)
+    given = document(path, text)
     resolved = job.model_dump(mode="json", by_alias=True)
     lines = [*annotate(resolved, given)]
     sized = not job.spec.app.program and not job.spec.prepare  # only a program itself knows what it will ask

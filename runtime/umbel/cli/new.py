@@ -11,11 +11,11 @@ from pathlib import Path
 from string import Template
 
 import click
-import yaml
 
 from umbel.common.contracts.script_command import SCRIPT
 from umbel.errors import CliError
 from umbel.images import recipe
+from umbel.manifest import document
 from umbel.manifest.fields.app import MAX_NAME
 from umbel.manifest.fields.scalars import LABEL
 from umbel.report.units import quoted
@@ -98,7 +98,7 @@ def _job_name(folder: Path) -> str:
     if len(name) > MAX_NAME or not re.fullmatch(LABEL, name):
         words = f"use at most {MAX_NAME} lower-case letters, digits and '-', as in my-job"
         raise CliError(f"{name!r} is not a valid job name: {words}")
-    is_text = name[0].isalpha() and name not in ("y", "n") and yaml.safe_load(name) == name
+    is_text = name[0].isalpha() and name not in ("y", "n") and document.parse("the name", name) == name
     return name if is_text else f"'{name}'"
 
 

@@ -8,13 +8,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 import pydantic
-import yaml
 
 from umbel.cli.options import Manifest
 from umbel.common.console_table import format_table
 from umbel.errors import CliError
 from umbel.job import load, resolve
-from umbel.manifest.yaml_io import Loader
+from umbel.manifest import document
 from umbel.tables.errors import TableError
 from umbel.tables.settings import LocalValues, TableSettings
 
@@ -83,10 +82,7 @@ def _open_for_job(path: Path, job: Path, settings: TableSettings) -> Table:
 
 
 def _settings(path: Path | None, options: Mapping[str, str | None]) -> TableSettings:
-    try:
-        fields = (yaml.load(path.read_bytes(), Loader) if path else None) or {}  # noqa: S506 - a SafeLoader
-    except yaml.YAMLError as error:
-        raise CliError(f"{path} is not valid YAML: {' '.join(str(error).split())}") from None
+    fields = (document.read(path, "specify a file with a table's settings") if path else None) or {}
     if not isinstance(fields, dict):
         raise CliError(f"{path} must be a mapping, like `columns: [age, sex]`")
     given: dict[str, Any] = {name: value for name, value in options.items() if value is not None}

@@ -127,7 +127,7 @@ def _describe(path: Path, manifest: Path) -> str:
     target = os.readlink(path) if path.is_symlink() else ""
     digest = xxhash.xxh3_128()
     if path == manifest:  # each build changes its image
-        digest.update(pinning.with_image(path.read_bytes().decode(), "").encode())
+        digest.update(pinning.read_with_image(path, ""))
     elif path.is_file() and not target:
         with path.open("rb") as file:
             while block := file.read(BLOCK_BYTES):

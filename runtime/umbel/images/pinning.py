@@ -2,10 +2,20 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import yaml
 
 from umbel.errors import CliError
-from umbel.manifest.yaml_io import Loader
+from umbel.manifest import document
+from umbel.manifest.errors import JobError
+
+NAME = "the manifest"
+
+
+def read_with_image(manifest: Path, image: str) -> bytes:
+    """Returns the content of a manifest's file as UTF-8, with ``spec.app.image`` set. Raises CliError, JobError."""
+    return with_image(document.read_source(manifest, "specify the manifest of a FederatedJob"), image).encode()
 
 
 def with_image(text: str, image: str) -> str:
@@ -20,17 +30,17 @@ def with_image(text: str, image: str) -> str:
         wanted["spec"]["app"]["image"] = image
         if _content(edited) == wanted:
             return edited
-    except (KeyError, yaml.YAMLError):
+    except (KeyError, JobError):
         pass
     raise CliError(f"spec.app.image: cannot be edited in this manifest; set it yourself to {image}")
 
 
 def _content(text: str) -> dict[str, dict[str, dict[str, object]]]:
-    return dict(next(filter(None, yaml.load_all(text, Loader))))
+    return dict(document.parse(NAME, text))
 
 
 def _edited(text: str, value: str) -> str:
-    root = next(node for node in yaml.compose_all(text, Loader) if isinstance(node, yaml.MappingNode))
+    root = document.compose(NAME, text)
     app = _fields(_fields(root)["spec"])["app"]
     old = _fields(app).get("image")
     if old is not None:

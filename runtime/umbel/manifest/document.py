@@ -1,20 +1,20 @@
-"""Reads files in YAML: manifests, site files, rules of eligibility. An error names the place and the remedy."""
+"""The only reader of YAML. It limits the size and depth of its input, and each error names the place and the remedy."""
 
 from __future__ import annotations
 
+import contextlib
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import yaml
+from yaml.reader import Reader, ReaderError
 
 from umbel.manifest.errors import Fault, JobError
-from umbel.manifest.text import not_text, read_text
-from umbel.manifest.yaml_io import Loader
-
-MAX_BYTES = 1 << 20  # about the largest object that Kubernetes stores
+from umbel.manifest.yaml_io import MAX_BYTES, BoundedLoader, LimitError, Loader
 
 
-def read(path: Path, advice: str, loader: type[yaml.SafeLoader] = Loader) -> Any:
+def read(path: Path, advice: str, loader: type[BoundedLoader] = Loader) -> Any:
     """Reads and parses a YAML file.
 
     Args:
@@ -23,26 +23,25 @@ def read(path: Path, advice: str, loader: type[yaml.SafeLoader] = Loader) -> Any
     Raises:
         JobError: If the file cannot be read or parsed.
     """
-    return parse(str(path), read_source(path, advice), loader)
+    return parse(str(path), read_source(path, advice, loader.max_bytes), loader)
 
 
-def read_source(path: Path, advice: str) -> str:
-    """Returns the file's text. Raises JobError."""
+def read_source(path: Path, advice: str, max_bytes: int = MAX_BYTES) -> str:
+    """Returns a YAML file's text, with its byte-order mark if it has one. Raises JobError."""
     name = str(path)
     try:
-        if path.stat().st_size <= MAX_BYTES:
-            return read_text(path)
-        fault = Fault(name, "is larger than 1 MiB", advice)
+        with path.open("rb") as file:
+            data = file.read(max_bytes + 1)  # a pipe does not tell its size
     except FileNotFoundError:
-        fault = Fault(name, "no such file", advice)
+        raise JobError([Fault(name, "no such file", advice)]) from None
     except OSError as error:
-        fault = Fault(name, f"cannot be read ({error.strerror})", advice)
-    except UnicodeDecodeError as error:
-        fault = Fault(name, not_text(error), "save it as UTF-8")
-    raise JobError([fault])
+        raise JobError([Fault(name, f"cannot be read ({error.strerror})", advice)]) from None
+    if len(data) > max_bytes:
+        raise JobError([Fault(name, f"is larger than {max_bytes >> 20} MiB", advice)])
+    return _decode(name, data)
 
 
-def parse(name: str, text: str, loader: type[yaml.SafeLoader] = Loader) -> Any:
+def parse(name: str, text: str | bytes, loader: type[BoundedLoader] = Loader) -> Any:
     """Parses YAML text.
 
     Args:
@@ -51,17 +50,55 @@ def parse(name: str, text: str, loader: type[yaml.SafeLoader] = Loader) -> Any:
     Raises:
         JobError: If the text cannot be parsed.
     """
-    try:
+    text = _decode(name, text) if isinstance(text, bytes) else text
+    with _translate_errors(name, text):
         return yaml.load(text, loader)  # noqa: S506 - a SafeLoader
+
+
+def compose(name: str, text: str) -> Any:
+    """Returns the root node of YAML text, for callers that need the position of a value. Raises JobError."""
+    with _translate_errors(name, text):
+        return yaml.compose(text, Loader)
+
+
+def scan_scalars(name: str, text: str) -> list[yaml.ScalarToken]:
+    """Returns the scalars of valid YAML text, in order and with their positions. Raises JobError."""
+    with _translate_errors(name, text):
+        return [token for token in yaml.scan(text, Loader) if isinstance(token, yaml.ScalarToken)]
+
+
+def _decode(name: str, data: bytes) -> str:
+    """Decodes as PyYAML does: UTF-8, or UTF-16 with a byte-order mark, as PowerShell's ``>`` writes it."""
+    try:
+        return data.decode(Reader(data).encoding or "utf-8")
+    except ReaderError as error:
+        if error.encoding != "unicode":  # PyYAML's word for text that decodes, but has a control character
+            line = data.count(b"\n", 0, error.position) + 1
+            raise JobError([Fault(name, f"line {line} is not UTF-8 text", "save it as UTF-8")]) from None
+        raise JobError([_control_character(name, data.decode(errors="replace"), error)]) from None
+
+
+@contextlib.contextmanager
+def _translate_errors(name: str, text: str) -> Iterator[None]:
+    try:
+        yield
+    except LimitError as error:
+        fault = Fault(name, _where(error), error.note or "")
     except yaml.MarkedYAMLError as error:
         fault = Fault(name, _where(error), _remedy(error, text))
-    except yaml.YAMLError as error:
-        fault = Fault(name, f"is not valid YAML ({str(error).splitlines()[0]})", "correct the YAML")
-    except RecursionError:
-        fault = Fault(name, "is nested too deeply", "write it with fewer levels")
+    except ReaderError as error:
+        fault = _control_character(name, text, error)
     except (ValueError, LookupError, AttributeError, OverflowError) as error:  # from the readers of single values
         fault = Fault(name, f"contains a value that cannot be parsed ({error})", "put it in quotes")
+    else:
+        return
     raise JobError([fault])
+
+
+def _control_character(name: str, text: str, error: ReaderError) -> Fault:
+    line = text.count("\n", 0, error.position) + 1
+    fault = f"line {line} has the control character U+{error.character:04X}"
+    return Fault(name, fault, "remove it, or save the file as UTF-8")
 
 
 def _remedy(error: yaml.MarkedYAMLError, text: str) -> str:

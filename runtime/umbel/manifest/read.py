@@ -12,6 +12,7 @@ import yaml
 from pydantic import ValidationError
 
 from umbel.manifest.changes import DEFAULTS
+from umbel.manifest.document import parse as parse_yaml
 from umbel.manifest.document import read
 from umbel.manifest.errors import Fault, JobError, kind, path_of, shown
 from umbel.manifest.fields.job import DEFAULTS_RELEASE, FederatedJob
@@ -115,9 +116,9 @@ def mapping(path: Path) -> dict[str, Any]:
     return dict(plain)
 
 
-def document(path: Path) -> Any:
-    """Read a manifest without a check of its content. Raises JobError."""
-    return read(path, "specify the manifest of a FederatedJob")
+def document(path: Path, text: bytes | None = None) -> Any:
+    """Read a manifest without a check of its content. ``text`` replaces the file's content. Raises JobError."""
+    return read(path, "specify the manifest of a FederatedJob") if text is None else parse_yaml(str(path), text)
 
 
 def with_rounds(path: Path, total: int) -> tuple[FederatedJob, bytes]:

@@ -13,17 +13,82 @@ from yaml.composer import ComposerError
 from yaml.constructor import ConstructorError
 
 MERGE = "tag:yaml.org,2002:merge"  # of the key <<
+MAX_BYTES = 1 << 20  # about the largest object that Kubernetes stores
+MAX_KUBECONFIG_BYTES = 16 << 20  # each cluster brings several kilobytes of certificates
+MAX_DEPTH = 64
 
 
-class UniqueKeyLoader(yaml.SafeLoader):
-    """A safe loader that refuses a key given twice. Otherwise the second value would replace the first unnoticed."""
+class LimitError(yaml.MarkedYAMLError):
+    """The error for a document that is too large or too deep. Its ``note`` is the remedy."""
+
+
+class BoundedLoader(yaml.SafeLoader):
+    """A safe loader of YAML 1.1 that limits the size and depth of a document, with all its aliases written out.
+
+    An alias costs the parser nothing, but code that prints or copies the result expands it.
+    """
+
+    max_bytes = MAX_BYTES
+
+    def __init__(self, text: str) -> None:
+        if len(text) > self.max_bytes:
+            raise LimitError(problem=f"is larger than {self.max_bytes >> 20} MiB", note="shorten it")
+        super().__init__(text)
+        self._size = 0  # of the document so far: its scalars' characters, and one separator for each node
+        self._level = 0  # of the current node
+        self._deepest = 0  # level within the current node
+        self._extents: dict[yaml.Node | None, tuple[int, int]] = {}  # the size and height of each anchored node
 
     def compose_node(self, parent: yaml.Node | None, index: int) -> yaml.Node | None:
-        """Lets an anchor's name be used again, as kubectl does. An alias refers to the latest one."""
         event = self.peek_event()  # type: ignore[no-untyped-call]
-        if not isinstance(event, yaml.AliasEvent):
-            self.anchors.pop(event.anchor, None)
-        return super().compose_node(parent, index)
+        if isinstance(event, yaml.AliasEvent):
+            node = super().compose_node(parent, index)
+            if node not in self._extents:
+                fault = f"&{event.anchor} contains itself"
+                raise LimitError(None, None, fault, event.start_mark, "write it out without a YAML alias")
+            self._count(*self._extents[node], event.start_mark)
+            return node
+        self.anchors.pop(event.anchor, None)  # as for kubectl, a name can be used again, and the latest anchor counts
+        size_before, deepest_before = self._size, self._deepest
+        self._deepest = 0
+        self._count(1 + len(getattr(event, "value", "")), 1, event.start_mark)
+        self._level += 1
+        node = super().compose_node(parent, index)
+        self._level -= 1
+        if event.anchor is not None:
+            self._extents[node] = (self._size - size_before, self._deepest - self._level)
+        self._deepest = max(self._deepest, deepest_before)
+        return node
+
+    def _count(self, size: int, height: int, mark: yaml.Mark) -> None:
+        self._size += size
+        self._deepest = max(self._deepest, self._level + height)
+        if self._deepest > MAX_DEPTH:
+            raise LimitError(None, None, "is nested too deeply", mark, f"keep it to {MAX_DEPTH} levels")
+        if self._size > self.max_bytes:
+            fault = f"is larger than {self.max_bytes >> 20} MiB with its aliases written out"
+            raise LimitError(None, None, fault, mark, "use fewer aliases")
+
+    def get_single_node(self) -> yaml.Node | None:
+        """Skips empty documents, such as the one after a last `---`, as kubectl does."""
+        found = None
+        while self.check_node():
+            begins = self.peek_event().start_mark  # type: ignore[no-untyped-call]
+            node = self.get_node()
+            if isinstance(node, yaml.ScalarNode) and not node.value and node.style is None:
+                continue
+            if found is not None:
+                raise ComposerError("expected a single document", found.start_mark, "but found another", begins)
+            found = node
+        return found
+
+
+class KubeconfigLoader(BoundedLoader):
+    max_bytes = MAX_KUBECONFIG_BYTES
+
+
+class UniqueKeyLoader(BoundedLoader):
+    """A safe loader that refuses a key given twice. Otherwise the second value would replace the first unnoticed."""
 
     def compose_mapping_node(self, anchor: Any) -> yaml.MappingNode:
         """Checks the keys as they are written, before `<<` adds those that the mapping overrides."""
@@ -56,19 +121,6 @@ class UniqueKeyLoader(yaml.SafeLoader):
             for key, value in entries + node.value
         }
         node.value = list(winners.values())
-
-    def get_single_node(self) -> yaml.Node | None:
-        """Skips empty documents, such as the one after a last `---`, as kubectl does."""
-        found = None
-        while self.check_node():
-            begins = self.peek_event().start_mark  # type: ignore[no-untyped-call]
-            node = self.get_node()
-            if isinstance(node, yaml.ScalarNode) and not node.value and node.style is None:
-                continue
-            if found is not None:
-                raise ComposerError("expected a single document", found.start_mark, "but found another", begins)
-            found = node
-        return found
 
 
 class Loader(UniqueKeyLoader):

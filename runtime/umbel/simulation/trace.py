@@ -16,8 +16,8 @@ from pathlib import Path
 
 from umbel.errors import UmbelError
 from umbel.manifest.errors import shown
-from umbel.manifest.text import read_text
 
+MAX_BYTES = 64 << 20  # a few million devices
 SECONDS = "seconds"
 MBIT = "mbit"
 MBIT_TITLES = ("mbit/s", "mbits", "mbps")
@@ -61,7 +61,7 @@ def read(path: Path) -> Trace:
         TraceError: The file is unreadable or invalid.
     """
     try:
-        titles, rows = _parse_table(_decode_file(path))
+        titles, rows = _parse_table(_read_text(path))
     except OSError as error:
         raise TraceError(f"cannot be read ({error.strerror})", "name a CSV file") from None
     except csv.Error as error:
@@ -80,11 +80,12 @@ def read(path: Path) -> Trace:
     return Trace(seconds, mbit, tuple(title for title in numeric if title not in (SECONDS, MBIT)))
 
 
-def _decode_file(path: Path) -> str:
-    try:
-        return read_text(path)
-    except UnicodeDecodeError:  # a spreadsheet's own encoding, which concerns only columns that are ignored
-        return path.read_text("latin-1")
+def _read_text(path: Path) -> str:
+    with path.open("rb") as file:
+        data = file.read(MAX_BYTES + 1)
+    if len(data) > MAX_BYTES:
+        raise TraceError(f"is larger than {MAX_BYTES >> 20} MiB", "use a random sample of its devices")
+    return data.decode("utf-8-sig", errors="replace")  # only numbers are used, and a damaged number is refused
 
 
 def _parse_table(text: str) -> tuple[list[str], list[Row]]:
@@ -96,7 +97,9 @@ def _parse_table(text: str) -> tuple[list[str], list[Row]]:
             titles = [cell.lower() for cell in cells]
             if SECONDS in titles:
                 return titles, [row for row in rows if any(row[1])]
-    raise TraceError(f"has no column {SECONDS}", f"add a header line like {SECONDS},{MBIT}")
+    raise TraceError(
+        f"has no column {SECONDS}", f"add a header line like {SECONDS},{MBIT}, and save it as CSV in UTF-8"
+    )
 
 
 def _parse_column(rows: Sequence[Row], titles: list[str], name: str) -> Iterator[float]:

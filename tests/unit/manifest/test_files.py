@@ -55,10 +55,15 @@ class TestFiles:
             ("a: " + "9" * 5000, "contains a value that cannot be parsed"),
             ("[" * 5000, "is nested too deeply"),
             (b"\xff\xfe\x00", "is not UTF-8 text; save it as UTF-8"),
+            (
+                "a: 1".encode("utf-16-le"),
+                "has the control character U+0000; remove it, or save the file as UTF-8",
+            ),
+            ("a: ü\nb: \x1b", "line 2 has the control character U+001B"),
             ("#" * (1 << 20) + "\n", "is larger than 1 MiB"),
             ("on: 1", "the manifest: the key true is a boolean, as are yes, no, on and off in YAML"),
             ("metadata: {1: x}", "metadata: the key 1 is not a string; put the key in quotes"),
-            ("spec: &s {app: *s}", "spec.app: contains itself; write it out without a YAML alias"),
+            ("spec: &s {app: *s}", "line 1, column 16: &s contains itself; write it out without a YAML alias"),
             ("spec: " + "{a: " * 40 + "1" + "}" * 40, "is nested too deeply; keep it to 32 levels"),
         ],
         ids=lambda value: repr(value)[:30],
@@ -69,8 +74,8 @@ class TestFiles:
         assert words in str(caught.value)
         assert "\n" not in str(caught.value)
 
-    @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32", "utf-32-be"])
-    def test_every_encoding_of_unicode_is_read(self, tmp_path: Path, encoding: str) -> None:
+    @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+    def test_a_file_with_a_byte_order_mark_is_read(self, tmp_path: Path, encoding: str) -> None:
         """PowerShell's > writes UTF-16, and other programs mark UTF-8."""
         text = yaml.safe_dump(manifest(spec__app__config={"x": "Grüße"}), allow_unicode=True)
         assert load(self.write(tmp_path, text.encode(encoding))).spec.app.config["x"] == "Grüße"
@@ -79,9 +84,9 @@ class TestFiles:
         with pytest.raises(JobError, match=r"job\.yaml: line 3 is not UTF-8 text; save it as UTF-8"):
             load(self.write(tmp_path, "a: ü\nb: 1\n".encode() + "c: ü\n".encode("cp1252")))
 
-    def test_nested_aliases_are_read_fast(self, tmp_path: Path) -> None:
+    def test_aliases_count_as_what_they_stand_for(self, tmp_path: Path) -> None:
         levels = "".join(f"  a{n}: &a{n} [*a{n - 1}, *a{n - 1}]\n" for n in range(1, 30))
-        with pytest.raises(JobError, match=r"spec\.a29: "):
+        with pytest.raises(JobError, match="is larger than 1 MiB with its aliases written out; use fewer aliases"):
             load(self.write(tmp_path, "spec:\n  a0: &a0 [1, 1]\n" + levels))
 
     def test_a_missing_file_and_a_folder_have_their_own_errors(self, tmp_path: Path) -> None:

@@ -44,10 +44,10 @@ def test_clients_are_spread_evenly_over_the_rows(tmp_path: Path) -> None:
     [
         b"mbit, Seconds\r\n80, 21.5\r\n\r\n6, 140\r\n,\r\n",
         "Geräte\n\nGerät;seconds;mbit\ngroß;21,5;80\nklein;140;6".encode("cp1252"),
-        "seconds\tmbit\n21.5\t80\n1.4E2\t6\n".encode("utf-16"),
+        b"seconds\tmbit\n21.5\t80\n1.4E2\t6\n",
         '"seconds","mbit",name\n21.5,80,"a, b"\n140,6\n'.encode("utf-8-sig"),
     ],
-    ids=["typed", "German spreadsheet", "Unicode text", "quoted"],
+    ids=["typed", "German spreadsheet", "tabs", "quoted"],
 )
 def test_a_trace_is_read_as_people_save_it(tmp_path: Path, content: bytes) -> None:
     assert traced(tmp_path, content).trace == Trace((21.5, 140), (80, 6))
@@ -65,6 +65,11 @@ def test_a_trace_is_read_as_people_save_it(tmp_path: Path, content: bytes) -> No
         (b"seconds,seconds\n1,2", "has two columns seconds"),
         (b"name,seconds\na,1\nTotal,1", "line 3 is a 'Total' and not a device"),
         (b"time\n1", "has no column seconds"),
+        (
+            "seconds\n1".encode("utf-16"),
+            "has no column seconds; add a header line like seconds,mbit, and save it as CSV in UTF-8",
+        ),
+        (b"seconds\n1\xb5", "line 2: seconds '1\ufffd' is not a positive number"),
         (b"seconds\n", "has no devices"),
     ],
 )

@@ -13,7 +13,9 @@ from typing import Any, Protocol
 import yaml
 
 from umbel.common.files import stamp, write_private
-from umbel.manifest.text import read_text
+from umbel.manifest import document
+from umbel.manifest.errors import JobError
+from umbel.manifest.yaml_io import MAX_KUBECONFIG_BYTES
 from umbel_operator import kube, logs, silo_access
 from umbel_operator.kube.kubeconfig import Access, AccessError, kubeconfig, usual_proxy
 from umbel_operator.names import AGENT_MANAGER
@@ -106,18 +108,19 @@ class HubCredentials:
         text = written(replace(access, token=token))
         try:
             self._replace_token(access.server, token)
-        except (AccessError, OSError):
+        except (AccessError, JobError, OSError):
             self.adopt(text)
         return text
 
     def _replace_token(self, server: str, token: str) -> None:
         """Changes only the token in the given file, which may be a person's own with other entries. Raises AccessError,
-        OSError."""
+        JobError, OSError."""
         original = self._read_original()
         old_token = original.token or ""
         if life(old_token) is None or original.server != server:
             raise AccessError(f"{self.path}: has no earlier token for {server}")
-        write_private(self.path.resolve(), read_text(self.path).replace(old_token, token).encode())
+        text = document.read_source(self.path, "specify a kubeconfig", MAX_KUBECONFIG_BYTES)
+        write_private(self.path.resolve(), text.replace(old_token, token).encode())
 
 
 async def fetch(silo: kube.Kube, namespace: str, secret: str, credentials: HubCredentials) -> None:

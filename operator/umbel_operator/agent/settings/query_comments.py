@@ -10,6 +10,8 @@ import re
 
 import yaml
 
+from umbel.manifest import document
+
 LINE_END = "\ue000"  # marks where a line has ended in the file; a character for private use
 STANDARD_TOKENS = re.compile(
     r"""(?<!\w)[eE]'(?:[^'\\]|\\.|'')*' | '[^']*' | "[^"]*" | `[^`]*` | (?<!\w)(?P<tag>\$\w*\$).*?(?P=tag) | /\*.*?\*/
@@ -63,7 +65,7 @@ def _find_comments(query: str, url: str) -> list[re.Match[str]]:
 
 
 def _scalars(text: str) -> list[yaml.ScalarToken]:
-    return [token for token in yaml.scan(text, yaml.SafeLoader) if isinstance(token, yaml.ScalarToken)]
+    return document.scan_scalars("the site file", text)
 
 
 def _mark_end(line: str, style: str | None) -> str:

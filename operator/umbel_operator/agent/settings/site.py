@@ -25,7 +25,6 @@ from umbel.manifest.fields.scalars import (
     Text,
 )
 from umbel.manifest.pydantic_errors import faults_of
-from umbel.manifest.yaml_io import Loader
 from umbel_operator.agent.settings.approved_requests import ApprovedRequest
 from umbel_operator.agent.settings.container import ContainerSettings
 from umbel_operator.agent.settings.eligibility import unmeasurable
@@ -300,7 +299,7 @@ def load(path: Path, backend: BackendName | None = None) -> SiteFile:
     be read or is for another backend."""
     try:
         text = document.read_source(path, "specify a silo's site file")
-        data = document.parse(str(path), text, Loader)
+        data = document.parse(str(path), text)
     except JobError as error:
         raise SiteError(error.faults) from None
     is_values = isinstance(data, dict) and "silo" not in data and isinstance(data.get("site"), dict)

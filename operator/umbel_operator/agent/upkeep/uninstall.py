@@ -9,9 +9,9 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 
-import yaml
-
 from umbel.errors import CliError
+from umbel.manifest import document
+from umbel.manifest.errors import JobError
 from umbel_operator import kube
 from umbel_operator.agent.approvals import recording
 from umbel_operator.agent.audit import entries
@@ -154,8 +154,8 @@ async def _owners(storage: NamespaceStorage, deployment: str) -> set[str]:
     owners = set()
     for config_map in await storage.api.list(kube.CONFIG_MAP, storage.namespace):
         if config_map["metadata"]["name"] == deployment:
-            with contextlib.suppress(KeyError, TypeError, yaml.YAMLError):
-                owners.add(yaml.safe_load(config_map["data"]["site.yaml"])["silo"])
+            with contextlib.suppress(KeyError, TypeError, JobError):
+                owners.add(document.parse("site.yaml", config_map["data"]["site.yaml"])["silo"])
     with contextlib.suppress(JoinError):
         membership = await storage.membership.load() if storage.hub_secret else None
         if membership is not None:

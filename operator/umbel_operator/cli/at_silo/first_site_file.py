@@ -13,6 +13,7 @@ import yaml
 
 from umbel.common.files import synced
 from umbel.errors import CliError
+from umbel.manifest import document
 from umbel_operator.agent.decisions import image_patterns
 from umbel_operator.agent.settings.site import SiteError, SiteFile, load, parse
 
@@ -60,7 +61,7 @@ def compose(silo: str, data: Sequence[str], images: Sequence[str], program: str)
         program=_quote(program),
     )
     try:
-        return text, parse(yaml.safe_load(text))
+        return text, parse(document.parse("the site file", text))
     except SiteError as error:
         fault = error.faults[0]
         option = OPTION_BY_SECTION[fault.field.partition(".")[0]]

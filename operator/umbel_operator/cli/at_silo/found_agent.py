@@ -13,11 +13,10 @@ from dataclasses import dataclass
 from http import HTTPStatus
 from pathlib import Path
 
-import yaml
-
 from umbel.common.files import write_private
 from umbel.errors import CliError
-from umbel.manifest.yaml_io import Loader
+from umbel.manifest import document
+from umbel.manifest.errors import JobError
 from umbel_operator import kube
 from umbel_operator.agent.backends.selection import SITE_NOTE
 from umbel_operator.agent.settings.site import SiteFile, load, parse
@@ -94,6 +93,7 @@ async def in_cluster(api: kube.Kube, namespace: str) -> FoundAgent:
         raise CliError(f"the agents in the namespace {places[0]} have different site files; choose one with --site")
     ((place, text),) = found
     try:
-        return FoundAgent(parse(yaml.load(text, Loader)), namespace=place)  # noqa: S506, a safe loader
-    except yaml.YAMLError:
+        content = document.parse("site.yaml", text)
+    except JobError:
         raise CliError(f"the agent's ConfigMap in the namespace {place} is not valid YAML; specify --site") from None
+    return FoundAgent(parse(content), namespace=place)

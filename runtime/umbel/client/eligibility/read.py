@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import yaml
 from pydantic import ValidationError
 
 from umbel.client.eligibility.rules import Rules
@@ -24,10 +23,10 @@ def read_rules(argument: str) -> Rules:
     try:
         if argument.lstrip().startswith("{"):
             name = "--eligibility"
-            data = document.parse("--eligibility", argument, yaml.SafeLoader)
+            data = document.parse("--eligibility", argument)
         else:
             name = argument
-            data = document.read(Path(argument), ADVICE, yaml.SafeLoader)
+            data = document.read(Path(argument), ADVICE)
     except JobError as error:
         raise RulesError(error.faults) from None
     try:

@@ -18,7 +18,7 @@ from umbel.manifest.checks.consistency import released
 from umbel.manifest.errors import Fault, nearest
 from umbel.manifest.migration import migrate
 from umbel.manifest.read import defaults_of, document, parse
-from umbel.manifest.yaml_io import Dumper, Loader
+from umbel.manifest.yaml_io import Dumper
 from umbel.report.comparison import Target
 from umbel.runner.simulated.sweep import Point, label, swept_manifest, swept_settings
 from umbel.simulation.settings import BASELINES, SimulationPlan, baseline_of, prepare, read
@@ -101,7 +101,7 @@ def _read(
     folder = source.path.resolve().parent
     variants = []
     try:
-        written = document(path) if source.text is None else yaml.load(source.text, Loader)  # noqa: S506, a SafeLoader
+        written = document(path, source.text)
         parse(written)
         beside = read(folder) if source.text is None else {}
         for point in points:

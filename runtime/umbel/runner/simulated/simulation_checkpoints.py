@@ -20,13 +20,14 @@ from importlib.metadata import version
 from pathlib import Path
 from typing import Any
 
-import yaml
 from safetensors import SafetensorError, safe_open
 
 from umbel.common import files
 from umbel.common.contracts import job_states
 from umbel.errors import CliError, described
 from umbel.job import load
+from umbel.manifest import document
+from umbel.manifest.yaml_io import BoundedLoader
 from umbel.runner.directory import RunDirectory
 from umbel.server.storage.tensors import digest_of
 from umbel.simulation import snapshot
@@ -158,8 +159,10 @@ class SimulationCheckpoints:
         """Returns what must be the same for a checkpoint to be valid. The job is taken as its file has it, since a
         later release knows more fields."""
         trace = self._plan.trace
+        # Stored digests are those of plain YAML 1.1.
+        manifest = document.read(self._run.job, "restore it", BoundedLoader)
         return {
-            "job.yaml": _digest(json.dumps(yaml.safe_load(self._run.job.read_bytes()), sort_keys=True, default=str)),
+            "job.yaml": _digest(json.dumps(manifest, sort_keys=True, default=str)),
             "the trace of the devices": _digest(trace.text()) if trace else "",
             "the partition of the data": self._partitions,
         }

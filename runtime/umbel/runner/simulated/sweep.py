@@ -8,11 +8,9 @@ import math
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-import yaml
-
 from umbel.errors import CliError
-from umbel.manifest.errors import nearest
-from umbel.manifest.yaml_io import Loader
+from umbel.manifest import document
+from umbel.manifest.errors import JobError, nearest
 from umbel.simulation.fields import SimulationSettings
 from umbel.simulation.settings import plain
 
@@ -29,8 +27,8 @@ def read_sweep(options: Sequence[str]) -> dict[str, list[Any]]:
     for option in options:
         field, _, text = option.partition("=")
         try:
-            values = yaml.load(f"[{text}]", Loader)  # noqa: S506, a SafeLoader
-        except yaml.YAMLError:
+            values = document.parse("--sweep", f"[{text}]")
+        except JobError:
             values = None
         if not field or not values:
             raise CliError(f"--sweep {option}: expected a field and values; use a value like rounds.total=10,20")

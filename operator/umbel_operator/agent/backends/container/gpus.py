@@ -15,9 +15,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from xml.etree import ElementTree
 
-import yaml
-
 from umbel.errors import CliError
+from umbel.manifest import document
+from umbel.manifest.errors import JobError
+from umbel.manifest.yaml_io import BoundedLoader
 from umbel_operator.agent.backends.container.command_line import AMD, NVIDIA, Gpus, requested_gpus
 from umbel_operator.agent.backends.container.spec import CLAIMED_GPUS, SPEC, ContainerSpec
 from umbel_operator.agent.storage.directory import TRIAL_LOCK, TRIALS, write
@@ -78,8 +79,8 @@ def _call_nvidia_smi(*arguments: str) -> str:
 
 def _read_cdi_names(resource: str) -> Iterator[str]:
     for file in (file for folder in CDI_FOLDERS for pattern in ("*.yaml", "*.json") for file in folder.glob(pattern)):
-        with contextlib.suppress(OSError, yaml.YAMLError, KeyError, TypeError):  # the engine skips such a file too
-            description = yaml.safe_load(file.read_bytes())
+        with contextlib.suppress(JobError, KeyError, TypeError):  # the engine skips such a file too
+            description = document.read(file, "", BoundedLoader)
             if description["kind"] == resource:
                 yield from (str(device["name"]) for device in description["devices"])
 

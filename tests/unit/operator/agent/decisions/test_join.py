@@ -107,7 +107,7 @@ def test_a_bundle_survives_a_round_trip(tmp_path: Path) -> None:
     ("text", "told"),
     [
         ("", "kind: is not JoinBundle"),
-        ("a: [", "not valid YAML"),
+        ("a: [", "line 1, column 5: expected the node content"),
         ("kind: JoinBundle", "silo: is missing"),
         (BUNDLE.text() + "more: 1\n", "more: unknown field"),
         (dataclasses.replace(BUNDLE, url="http://x").text(), "url: http://x is not an https:// address"),
@@ -121,7 +121,7 @@ def test_invalid_bundles_are_refused(tmp_path: Path, text: str, told: str) -> No
     with pytest.raises(BundleError, match=told) as caught:
         joining.read_bundle(path)
     assert str(path) in str(caught.value)
-    with pytest.raises(BundleError, match="No such file"):
+    with pytest.raises(BundleError, match="none: no such file"):
         joining.read_bundle(tmp_path / "none")
 
 
