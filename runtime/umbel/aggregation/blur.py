@@ -31,6 +31,9 @@ class Blur:
         Args:
             gain: The name from `name_gain`, which includes the baseline and the metric.
         """
-        digest = hmac.digest(self.secret, json.dumps([round, silo, gain]).encode(), "sha256")
-        uniform = int.from_bytes(digest[:8]) / 2**64
-        return 1 + SPREAD * (2 * uniform - 1)
+        return 1 + SPREAD * (2 * draw_uniform(self.secret, [round, silo, gain]) - 1)
+
+
+def draw_uniform(secret: bytes, key: object) -> float:
+    """Returns a number between 0 and 1 that follows from the secret and the key's JSON, in every release."""
+    return int.from_bytes(hmac.digest(secret, json.dumps(key).encode(), "sha256")[:8]) / 2**64

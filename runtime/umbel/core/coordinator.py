@@ -141,6 +141,7 @@ class Coordinator:
             **({"published": dict(self.recorder.published)} if self.recorder.published else {}),
             **self.columns.state(),
             **self.recorder.gains.state(),
+            **self.recorder.score_noise.state(),
         }
 
     @property

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any
 
 from umbel.aggregation.departures import RESCALE_CAP, SITE_WEIGHT
 from umbel.aggregation.member_dp import floors_of, releaser_of
 from umbel.aggregation.release import NOT_UNMASKED, Reducer, ReleasedMetrics, Rounding
 from umbel.aggregation.round_aggregation import RoundResult
+from umbel.aggregation.score_noise import ScoreNoise
 from umbel.core.best import describe_if_best
 from umbel.core.evaluation_sums import EvaluationSums
 from umbel.core.gain_keeper import GainKeeper
@@ -28,7 +30,7 @@ class Recorder:
     Args:
         scalars: The names of the values that are meant for the strategy and are not metrics.
         saved: See `Coordinator`.
-        simulated: See `GainKeeper`.
+        simulated: See `GainKeeper` and `ScoreNoise`.
 
     Attributes:
         unreleased: The record of the committed round until it is released. The record is saved, so that a restarted
@@ -54,6 +56,7 @@ class Recorder:
         self._published = PublishedMetrics(saved)
         self.idle_since = now
         self.gains = GainKeeper(job, saved, simulated=simulated)
+        self.score_noise = ScoreNoise(job, saved, simulated=simulated)
         self._job = job
         self._scalars = scalars
         self._releaser = releaser_of(job, noise)
@@ -210,9 +213,12 @@ class Recorder:
     def close_evaluation(self, record: RoundRecord, action: do.CloseEvaluation) -> ReleasedMetrics:
         self.evaluating = False
         released = self._releaser.release("evaluate", record.round, self._evaluation.training)
+        released = replace(released, pooled=self.score_noise.apply(released.pooled))
         record.is_initial = action.is_initial
         record.by_silo = self._evaluation.by_silo()
         record.external = self._evaluation.external()
+        if "pooled" in record.external:
+            record.external = {**record.external, "pooled": self.score_noise.apply(record.external["pooled"])}
         record.omitted = self._evaluation.count_omitted_training_silos(released)
         record.subgroups = self._evaluation.subgroups()
         if action.only_tests:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from itertools import accumulate
 from typing import Any
 
+from umbel.aggregation.score_noise import compute_noise_variance
 from umbel.report import charts
 from umbel.report.charts import Series
 from umbel.report.metric_notes import describe_caveats
@@ -13,12 +15,14 @@ from umbel.report.models import name_model, select_results
 from umbel.report.parts import figure, section, table
 from umbel.report.records import Record
 from umbel.sdk.metric_kinds.intervals import wilson
+from umbel.sdk.metric_kinds.score_groups import NOISE
 
 DIAGONAL = Series("diagonal", "c-gather", [(0.0, 0.0), (1.0, 1.0)])
 NOTE = (
     "Intervals and bands are 95% confidence intervals: DeLong for the AUC, and Wilson otherwise. Scores are merged "
-    "into groups and cells are suppressed (–), so that no count is below the privacy threshold."
+    "into groups. A matrix has no cell below the privacy threshold (–), although the metrics can imply its count."
 )
+NOISY_GROUPS = " The curves' counts have noise for privacy, which the bands include."
 NO_INTERVAL = (
     " A metric has no interval if Umbel does not support intervals for its type, or if the examples of a class or "
     "label are below the privacy threshold."
@@ -42,6 +46,7 @@ def pooled_section(records: Sequence[Record]) -> Iterator[str]:
         # An untrained model often gives all examples the same score, which is no fault.
         notices = describe_caveats(shown.pooled, shown.omitted) if shown.round or len(records) == 1 else ()
         note = NOTE if all("interval" in pooled for pooled in shown.pooled.values()) else NOTE + NO_INTERVAL
+        note += NOISY_GROUPS if any(pooled.get(NOISE) for pooled in shown.pooled.values()) else ""
         yield section(f"Pooled data: {model}", note + "".join(f" Note that {text}." for text in notices), figures)
 
 
@@ -60,15 +65,18 @@ def draw_confusion(names: str, details: Mapping[str, Any]) -> Iterator[str]:
 
 def _curves(names: str, details: Mapping[str, Any]) -> Iterator[str]:
     groups = details["groups"]
+    if len(groups) == 1:  # it would look like chance
+        return
+    variance = partial(compute_noise_variance, details.get(NOISE, 0), groups=len(groups))
     false, true = ([0, *accumulate(group[label] for group in groups)] for label in (0, 1))
-    roc = [(wrong / false[-1], right, true[-1]) for wrong, right in zip(false, true, strict=True)]
+    roc = [(false[parts] / false[-1], true[parts], true[-1], variance(parts=parts)) for parts in range(len(true))]
     yield _proportions(f"ROC curve ({names})", "true vs. false positive rate", roc)
     if groups[0][2] is not None:
-        observed = [(score, positives, negatives + positives) for negatives, positives, score in reversed(groups)]
+        observed = [(score, events, others + events, variance(parts=1)) for others, events, score in reversed(groups)]
         yield _proportions(f"Calibration ({names})", "observed vs. predicted probability", observed)
 
 
-def _proportions(title: str, name: str, points: Sequence[tuple[float, int, int]]) -> str:
-    band = [(x, *wilson(hits, tries)) for x, hits, tries in points]
-    series = Series(name, "c-evaluate", [(x, hits / tries) for x, hits, tries in points], band)
+def _proportions(title: str, name: str, points: Sequence[tuple[float, int, int, float]]) -> str:
+    band = [(x, *wilson(hits, tries, noise_variance)) for x, hits, tries, noise_variance in points]
+    series = Series(name, "c-evaluate", [(x, hits / tries) for x, hits, tries, _ in points], band)
     return figure(title, charts.lines([series, DIAGONAL], charts.number), [(name, series.css)])

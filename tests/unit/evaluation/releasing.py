@@ -30,6 +30,7 @@ from umbel.wire import umbel_pb2 as pb
 from umbel.wire.evaluations import metrics_of
 
 NAMES = "abcdefgh"
+FIXED_NOISE = {"scoreNoise": "00" * 32}
 
 
 class Released(NamedTuple):
@@ -89,7 +90,7 @@ def release(silos: Sequence[tuple[int, Mapping[str, float]]], *, older_silos: st
     job = make_job(len(silos), sorted({name for _, metrics in silos for name in metrics}), **settings)
     terms = JobTerms.of(job)
     received = [(count, metrics_of(to_message(job, count, metrics), terms.metrics)) for count, metrics in silos]
-    recorder = Recorder(job, frozenset(), {}, 0.0)
+    recorder = Recorder(job, frozenset(), FIXED_NOISE, 0.0)
     unmasked = _add_vectors(terms, received, older_silos) if terms.secure_aggregation else None
     if unmasked:
         recorder.take_unmasked(unmasked, evaluation=True)
@@ -107,7 +108,7 @@ def release_rounds(
     job: FederatedJob, rounds: Sequence[Mapping[str, tuple[int, Mapping[str, float]]]], closing: str = UNCHANGED
 ) -> list[dict[str, Any]]:
     """Returns the history of a script's job, given each round's evaluations by silo. The last is a closing round."""
-    recorder = Recorder(job, frozenset(), {}, 0.0)
+    recorder = Recorder(job, frozenset(), FIXED_NOISE, 0.0)
     training = {silo.name for silo in job.spec.silos} - job.spec.test_silos
     history = []
     for number, evaluations in enumerate(rounds, 1):

@@ -102,9 +102,8 @@ def test_a_record_of_release_0_9_without_pooled_results_is_rounded():
     assert "did not record whether examples lack a value" in list_caveats(record)[0]
 
 
-def test_a_rule_with_few_false_negatives_is_in_no_figure_and_a_note_says_why():
-    rule = (RISK > 0.3) | ILL
-    rule[np.flatnonzero(ILL)[0]] = False
+def test_a_rule_that_flags_few_patients_is_in_no_figure_and_a_note_says_why():
+    rule = np.arange(400) < 3
     record = release([(400, {"rule": metrics.auc(ILL, rule), "model": metrics.auc(ILL, RISK)})] * 3).record
     figures = list(draw_curves(list_score_groups(record.external)))
     assert [figure.name for figure in figures] == ["roc", "calibration", "decision-curve", "risks-model"]

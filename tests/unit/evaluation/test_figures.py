@@ -17,10 +17,11 @@ from umbel.report.validation.curves import draw_curves, list_score_groups
 from .releasing import release
 
 
-def draw(ill: np.ndarray, **scores: np.ndarray) -> dict[str, plot.Figure]:
+def draw(ill: np.ndarray, min_examples: int = 11, **scores: np.ndarray) -> dict[str, plot.Figure]:
     blocks = np.array_split(np.arange(len(ill)), 3)
     silos = [(len(rows), {name: metrics.auc(ill[rows], own[rows]) for name, own in scores.items()}) for rows in blocks]
-    return {figure.name: figure for figure in draw_curves(list_score_groups(release(silos).record.external))}
+    results = release(silos, privacy={"minExamples": min_examples}).record.external
+    return {figure.name: figure for figure in draw_curves(list_score_groups(results))}
 
 
 def find_all(figure: plot.Figure, tag: str) -> list[dict[str, str]]:
@@ -42,20 +43,20 @@ def test_the_calibration_plot_has_ten_points_and_its_table_all_groups():
     figure = draw(ILL, model=RISK, rule=RISK > 0.3)["calibration"]
     assert len(find_all(figure, "circle")) == len(find_all(figure, "line")) == 10
     sizes = {name: [row[1] for row in figure.points if row[0] == name] for name in ("model", "rule")}
-    assert len(sizes["model"]) > 30
+    assert len(sizes["model"]) == 20
     assert sum(sizes["model"]) == sum(sizes["rule"]) == 7000
 
 
 def test_merging_keeps_the_counts_and_weights_the_risks():
-    tiny, small, large = RiskGroup(0.2, 11, 0), RiskGroup(0.1, 80, 19), RiskGroup(0.5, 500, 500)
-    assert merge_groups([small, tiny, large]) == [pytest.approx((0.11, 91, 19)), large]
-    pairs = merge_groups([RiskGroup(step / 100, 30, 20) for step in range(20)])
-    assert pairs == [pytest.approx((0.005 + step / 50, 60, 40)) for step in range(10)]
+    tiny, small, large = RiskGroup(0.2, 11, 0), RiskGroup(0.1, 80, 19), [RiskGroup(0.5, 500, 500)] * 9
+    assert merge_groups([small, tiny, *large]) == [pytest.approx((0.11, 91, 19, 2)), *large]
+    pairs = merge_groups([RiskGroup(0.3 + step / 100, 30, 20) for step in range(20)])
+    assert pairs == [pytest.approx((0.305 + step / 50, 60, 40, 2)) for step in range(10)]
 
 
 def test_the_curve_of_a_few_groups_is_their_logistic_regression():
     groups = [RiskGroup(0.1, 90, 0), RiskGroup(0.2, 70, 25), RiskGroup(0.5, 60, 30), RiskGroup(0.8, 20, 40)]
-    risks, negatives, positives = np.transpose(groups)
+    risks, negatives, positives, _ = np.transpose(groups)
     fit = sm.GLM(np.column_stack([positives, negatives]), sm.add_constant(logit(risks)), sm.families.Binomial()).fit()
     predicted, observed = np.transpose(fit_curve(groups, start=0.15, end=0.8))
     assert predicted[[0, -1]] == pytest.approx([0.15, 0.8])
@@ -82,7 +83,7 @@ def test_separated_outcomes_have_a_curve():
 
 def test_a_rule_has_its_net_benefit_at_every_threshold():
     rule = RISK > 0.3
-    _, *rows = draw(ILL, rule=rule)["decision-curve"].points
+    _, *rows = draw(ILL, min_examples=1, rule=rule)["decision-curve"].points
     thresholds, benefits = np.transpose([row[1:3] for row in rows])
     assert {0.001, 0.01, 0.25, 0.99} < set(thresholds)
     expected = np.mean(rule & ILL) - np.mean(rule & ~ILL) * thresholds / (1 - thresholds)

@@ -41,7 +41,8 @@ def test_the_export_has_shared_figures_and_plain_names(tmp_path):
         "val/new": metrics.by_subgroup(metrics.auc, ILL, RISK, groups={"=1": levels * 150}),
         "old": metrics.auc(ILL, RISK / 2),
     }
-    report = report_of(release([(300, values)] * 3, results={"subgroups": {"=1": levels}}).record)
+    no_noise = {"minExamples": 1}
+    report = report_of(release([(300, values)] * 3, results={"subgroups": {"=1": levels}}, privacy=no_noise).record)
     export_training(report, tmp_path, "study")
     assert set(pd.read_csv(tmp_path / "estimates.csv").subgroup.dropna()) == {f"'=1={level}" for level in levels}
     texts = {file.stem: " ".join(ElementTree.parse(file).getroot().itertext()) for file in tmp_path.glob("*.svg")}

@@ -102,10 +102,10 @@ def test_intervals_cover_the_value_of_the_population(name, theirs, classes):
 
 
 @pytest.mark.parametrize("least", [11, 60, 110])
-def test_no_small_count_is_released(least):
+def test_no_small_group_or_cell_is_released(least):
     groups = np.array(released(metrics.auc, LABELS, SCORES, least=least).pooled["m"]["groups"])
     assert groups[:, :2].sum(axis=0).tolist() == np.bincount(LABELS).tolist()
-    assert all(count == 0 or count >= least for count in groups[:, :2].ravel())
+    assert groups[:, :2].sum(axis=1).min() >= least
     assert np.average(groups[:, 2], weights=groups[:, :2].sum(axis=1)) == pytest.approx(SCORES.mean(), abs=1e-3)
     matrix = np.array(released(metrics.f1, LABELS, LOGITS > 0, least=least).pooled["m"]["matrix"], float)
     shown = ~np.isnan(matrix)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import pairwise
 from typing import NamedTuple
 
 import numpy as np
@@ -11,7 +12,6 @@ from umbel.sdk.metric_kinds.base import Floats
 from umbel.sdk.metric_kinds.histogram import sigmoid
 
 MAX_POINTS = 10
-MIN_SHARE = 0.02  # of the examples in one point; a group without events can be far smaller than its neighbors
 MIN_RISKS_FOR_LINE = 3  # the numbers of distinct risks that a curve needs
 MIN_RISKS_FOR_SPLINE = 6
 RISK_LIMITS = (0.0001, 0.995)  # a mean risk may have been rounded to 0 or 1, which have no logit
@@ -22,32 +22,37 @@ CURVE_POINTS = 100
 
 
 class RiskGroup(NamedTuple):
-    """Examples with similar predictions. ``risk`` is their mean."""
+    """Examples with similar predictions. ``risk`` is their mean, and ``parts`` the number of score groups in it."""
 
     risk: float
     negatives: int
     positives: int
+    parts: int = 1
 
     @property
     def examples(self) -> int:
         return self.negatives + self.positives
 
+    @property
+    def information(self) -> float:
+        """The variance of the group's events, if the predictions are right."""
+        return self.examples * self.risk * (1 - self.risk)
+
     def join(self, other: RiskGroup) -> RiskGroup:
         risk = (self.risk * self.examples + other.risk * other.examples) / (self.examples + other.examples)
-        return RiskGroup(risk, self.negatives + other.negatives, self.positives + other.positives)
+        return RiskGroup(
+            risk, self.negatives + other.negatives, self.positives + other.positives, self.parts + other.parts
+        )
 
 
 def merge_groups(groups: Sequence[RiskGroup]) -> list[RiskGroup]:
-    """Merges the smallest group with its smaller neighbor, until there are few enough and none is tiny."""
+    """Merges the two neighbors with the least information, until there are few enough groups."""
     merged = list(groups)
-    while True:
-        sizes = [group.examples for group in merged]
-        if len(merged) <= MAX_POINTS and min(sizes) >= MIN_SHARE * sum(sizes):
-            return merged
-        smallest = sizes.index(min(sizes))
-        starts = (start for start in (smallest - 1, smallest) if 0 <= start < len(merged) - 1)
-        _, start = min((sizes[start] + sizes[start + 1], start) for start in starts)
+    while len(merged) > MAX_POINTS:
+        pairs = [first.information + second.information for first, second in pairwise(merged)]
+        start = pairs.index(min(pairs))
         merged[start : start + 2] = [merged[start].join(merged[start + 1])]
+    return merged
 
 
 def fit_curve(groups: Sequence[RiskGroup], *, start: float, end: float) -> list[tuple[float, float]]:
@@ -55,7 +60,7 @@ def fit_curve(groups: Sequence[RiskGroup], *, start: float, end: float) -> list[
 
     The curve is a logistic regression on the logit of the risk, as a restricted cubic spline for many groups.
     """
-    risks, negatives, positives = np.array(groups, np.float64).T
+    risks, negatives, positives, _ = np.array(groups, np.float64).T
     logits = _to_logits(risks)
     distinct = np.unique(logits)
     if len(distinct) < MIN_RISKS_FOR_LINE:

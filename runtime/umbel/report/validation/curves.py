@@ -6,57 +6,66 @@ All of them come from the one set of score groups that the server has published 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate
 from typing import NamedTuple
 
+from umbel.aggregation.score_noise import compute_noise_variance
 from umbel.report.charts import nice_ticks
 from umbel.report.records import SiloResults
 from umbel.report.validation.calibration_curve import RiskGroup, fit_curve, merge_groups
 from umbel.report.validation.estimates import VALUE, Estimate
 from umbel.report.validation.plot import Figure, Plot, PlotAxis, Point
 from umbel.sdk.metric_kinds.intervals import Z, wilson
-from umbel.sdk.metric_kinds.score_groups import CUTOFFS
+from umbel.sdk.metric_kinds.score_groups import NOISE
 
 UNIT_TICKS = nice_ticks(0, 1)
 DIAGONAL = [(0.0, 0.0), (1.0, 1.0)]
 RATES = ("sensitivity", "specificity", "ppv", "npv")
+PERCENTS = [step / 1000 for step in (*range(10), *range(10, 1000, 10))]  # with tenths below 1 %
 RULE_BAR_WIDTH = 0.05
 VISIBLE_BENEFIT = 0.02  # as a share of the highest possible net benefit
 
 
 class Threshold(NamedTuple):
-    """The confusion matrix if scores from ``cutoff`` up count as positive."""
+    """The confusion matrix if scores from ``cutoff`` up count as positive. All its cells share one noise."""
 
     cutoff: float
     true_positives: int
     false_positives: int
     false_negatives: int
     true_negatives: int
+    noise_variance: float = 0.0
 
     def rates(self) -> list[tuple[float, float, float]]:
         """Returns each of `RATES` with its interval."""
-        _, tp, fp, fn, tn = self
-        return [_proportion(right, right + wrong) for right, wrong in ((tp, fn), (tn, fp), (tp, fp), (tn, fn))]
+        _, tp, fp, fn, tn, noise_variance = self
+        pairs = ((tp, fn), (tn, fp), (tp, fp), (tn, fn))
+        return [_proportion(right, right + wrong, noise_variance) for right, wrong in pairs]
 
     def net_benefit(self) -> Point:
         """Returns the mean of 1 for a true positive and minus the odds for a false one, with its Wald interval."""
-        cutoff, tp, fp, fn, tn = self
+        cutoff, tp, fp, fn, tn, noise_variance = self
         examples = tp + fp + fn + tn
         odds = cutoff / (1 - cutoff)
         mean = (tp - odds * fp) / examples
-        half_width = Z * math.sqrt(max(0, (tp + odds**2 * fp) / examples - mean**2) / examples)
+        sampling_variance = max(0, tp + odds**2 * fp - examples * mean**2)
+        half_width = Z * math.sqrt(sampling_variance + (1 + odds) ** 2 * noise_variance) / examples
         return Point(cutoff, mean, mean - half_width, mean + half_width)
 
 
 class ScoreGroups(NamedTuple):
-    """One metric's groups, from the highest scores down. Only probabilities have ``risks`` and ``cutoffs``."""
+    """One metric's groups, from the highest scores down. Only probabilities have ``risks`` and ``cutoffs``.
+
+    ``noise`` is the standard deviation of the noise on their events.
+    """
 
     estimate: Estimate
     negatives: Sequence[int]
     positives: Sequence[int]
     risks: Sequence[float]
     cutoffs: Sequence[float]
+    noise: float
 
     @property
     def name(self) -> str:
@@ -71,11 +80,18 @@ class ScoreGroups(NamedTuple):
         """Whether the scores are only 0 and 1, so that the same examples are positive at every threshold."""
         return bool(self.cutoffs) and [round(risk, 4) for risk in self.risks] == [1, 0]
 
+    def noise_variance(self, parts: int) -> float:
+        """Returns the variance of the noise on the events of so many groups together."""
+        return compute_noise_variance(self.noise, parts=parts, groups=len(self.risks))
+
     def thresholds(self) -> list[Threshold]:
         """Returns the cutoffs between two groups, in ascending order."""
         counts = zip(self.cutoffs[:-1], accumulate(self.positives), accumulate(self.negatives), strict=False)
         events, others = sum(self.positives), sum(self.negatives)
-        return [Threshold(cutoff, tp, fp, events - tp, others - fp) for cutoff, tp, fp in counts][::-1]
+        return [
+            Threshold(cutoff, tp, fp, events - tp, others - fp, self.noise_variance(parts))
+            for parts, (cutoff, tp, fp) in enumerate(counts, 1)
+        ][::-1]
 
 
 def list_score_groups(results: SiloResults) -> list[ScoreGroups]:
@@ -88,7 +104,8 @@ def list_score_groups(results: SiloResults) -> list[ScoreGroups]:
             examples = results.count_examples(name)
             estimate = Estimate(name, VALUE, "", examples, results.metrics[name], *results.intervals[name])
             negatives, positives, risks = zip(*groups, strict=True)
-            found.append(ScoreGroups(estimate, negatives, positives, risks, results.pooled[name].get("cutoffs", ())))
+            cutoffs, noise = results.pooled[name].get("cutoffs", ()), results.pooled[name].get(NOISE, 0)
+            found.append(ScoreGroups(estimate, negatives, positives, risks, cutoffs, noise))
     return found
 
 
@@ -104,8 +121,12 @@ def draw_curves(metrics: Sequence[ScoreGroups]) -> Iterator[Figure]:
         yield from map(_draw_risks, probabilities.values())
 
 
-def _proportion(successes: int, trials: int) -> tuple[float, float, float]:
-    return successes / trials, *wilson(successes, trials)
+def _proportion(successes: int, trials: int, noise_variance: float) -> tuple[float, float, float]:
+    return successes / trials, *wilson(successes, trials, noise_variance)
+
+
+def _describe_noise(metrics: Iterable[ScoreGroups]) -> str:
+    return " The counts have noise for privacy, which the intervals include." if any(m.noise for m in metrics) else ""
 
 
 def _draw_roc(metrics: Sequence[ScoreGroups]) -> Figure:
@@ -113,19 +134,23 @@ def _draw_roc(metrics: Sequence[ScoreGroups]) -> Figure:
     rows: list[Sequence[object]] = [("metric", "false_positive_rate", "sensitivity", "low", "high")]
     for number, groups in enumerate(metrics):
         counts = zip(accumulate(groups.negatives, initial=0), accumulate(groups.positives, initial=0), strict=True)
-        points = [Point(fp / sum(groups.negatives), *_proportion(tp, sum(groups.positives))) for fp, tp in counts]
+        events, others = sum(groups.positives), sum(groups.negatives)
+        points = [
+            Point(fp / others, *_proportion(tp, events, groups.noise_variance(parts)))
+            for parts, (fp, tp) in enumerate(counts)
+        ]
         plot.add_series(number, f"{groups.name}: {groups.estimate.format()}", points)
         rows += ((groups.name, *point) for point in points)
     plot.add_reference("Chance", DIAGONAL)
     caption = (
         "Points are the cutoffs between score groups, and bands are 95% intervals of the sensitivity. The values in "
-        "the legend come from the ungrouped scores."
+        f"the legend come from the exact, ungrouped scores.{_describe_noise(metrics)}"
     )
     return plot.finish(name="roc", title="ROC curve", caption=caption, points=rows)
 
 
-def _to_point(group: RiskGroup) -> Point:
-    return Point(group.risk, *_proportion(group.positives, group.examples))
+def _to_point(group: RiskGroup, groups: ScoreGroups) -> Point:
+    return Point(group.risk, *_proportion(group.positives, group.examples, groups.noise_variance(group.parts)))
 
 
 def _draw_calibration(metrics: dict[int, ScoreGroups]) -> Figure:
@@ -134,9 +159,9 @@ def _draw_calibration(metrics: dict[int, ScoreGroups]) -> Figure:
     only_rules = all(groups.is_rule for groups in metrics.values())
     for number, groups in metrics.items():
         ascending = list(map(RiskGroup, groups.risks, groups.negatives, groups.positives))[::-1]
-        rows += ((groups.name, group.examples, *_to_point(group)) for group in ascending)
+        rows += ((groups.name, group.examples, *_to_point(group, groups)) for group in ascending)
         if only_rules or not groups.is_rule:  # a rule predicts no risks, and its 1 would stretch the axes
-            points = [_to_point(group) for group in merge_groups(ascending)]
+            points = [_to_point(group, groups) for group in merge_groups(ascending)]
             series[number] = points, fit_curve(ascending, start=points[0].x, end=points[-1].x)
     ticks = nice_ticks(0, max(max(point) for points, _ in series.values() for point in points))
     plot = Plot(PlotAxis("Predicted risk", ticks), PlotAxis("Observed proportion", ticks))
@@ -146,7 +171,7 @@ def _draw_calibration(metrics: dict[int, ScoreGroups]) -> Figure:
     caption = (
         "Points are score groups, merged into at most ten, with the 95% intervals of their observed proportions. "
         "Curves are logistic regressions on the logit of the risk, fitted to the groups before merging, with a "
-        "restricted cubic spline if there are at least six."
+        f"restricted cubic spline if there are at least six.{_describe_noise(metrics.values())}"
     )
     return plot.finish(name="calibration", title="Calibration plot", caption=caption, points=rows)
 
@@ -158,7 +183,7 @@ def _treat_all(prevalence: float, cutoff: float) -> float:
 def _list_net_benefits(groups: ScoreGroups) -> list[Point]:
     thresholds = groups.thresholds()
     if groups.is_rule:
-        thresholds = [thresholds[0]._replace(cutoff=cutoff) for cutoff in CUTOFFS[1:].tolist()]
+        thresholds = [thresholds[0]._replace(cutoff=cutoff) for cutoff in PERCENTS[1:]]
     return [threshold.net_benefit() for threshold in thresholds]
 
 
@@ -188,6 +213,7 @@ def _draw_decision_curve(metrics: dict[int, ScoreGroups]) -> Figure:
     caption = "Net benefit at the cutoffs between score groups, with 95% intervals. It is not extrapolated beyond them."
     if any(groups.is_rule for groups in metrics.values()):
         caption += " A yes-or-no rule treats the same examples at every threshold."
+    caption += _describe_noise(metrics.values())
     return plot.finish(name="decision-curve", title="Decision curve", caption=caption, points=rows)
 
 
@@ -197,8 +223,8 @@ def _place_bars(groups: ScoreGroups) -> list[tuple[float, float]]:
         return [(1 - RULE_BAR_WIDTH, 1), (0, RULE_BAR_WIDTH)]
     inner = groups.cutoffs[:-1]
     # A rounded mean can equal its cutoff, so each bar spans at least one step.
-    top = max(2 * groups.risks[0] - inner[0], float(CUTOFFS[inner[0] < CUTOFFS].min(initial=1)))
-    bottom = min(2 * groups.risks[-1] - inner[-1], float(CUTOFFS[inner[-1] > CUTOFFS].max()))
+    top = max(2 * groups.risks[0] - inner[0], min((step for step in PERCENTS if step > inner[0]), default=1))
+    bottom = min(2 * groups.risks[-1] - inner[-1], max(step for step in PERCENTS if step < inner[-1]))
     return list(zip([*inner, max(0, bottom)], [min(1, top), *inner], strict=True))
 
 
@@ -221,6 +247,7 @@ def _draw_risks(groups: ScoreGroups) -> Figure:
         name=f"risks-{groups.name}",
         title=f"Risk distribution: {groups.name}",
         caption="Each bar is a score group. Its area is the share of that outcome's examples in the group. The "
-        "outermost bars are centered on their mean risk, and their examples may lie farther out.",
+        "outermost bars are centered on their mean risk, and their examples may lie farther out."
+        + (" The counts have noise for privacy." if groups.noise else ""),
         points=[("risk_from", "risk_to", "positives", "negatives"), *rows],
     )

@@ -11,6 +11,7 @@ from umbel.report.metric_notes import CLIPPED
 from umbel.report.records import Record, SiloResults
 from umbel.sdk.metric_kinds import calibration
 from umbel.sdk.metric_kinds.intervals import DECIMALS, locate_leading_digit
+from umbel.sdk.metric_kinds.score_groups import SECRET_LOST
 
 VALUE = "value"
 TITLES = {
@@ -20,8 +21,12 @@ TITLES = {
     calibration.BRIER: "Brier score",
 }
 ONE_GROUP = (
-    "is in no curve or calibration plot: no cutoff splits its scores without a count below spec.privacy.minExamples, "
-    "as when a yes-or-no rule has few false negatives"
+    "is in no curve or calibration plot: it has too few examples of one outcome, or too few different scores, for "
+    "spec.privacy.minExamples"
+)
+NO_SECRET = (
+    "is in no curve or calibration plot: the server's state has lost the secret of their noise; run a new job to get "
+    "them"
 )
 
 Result = tuple[str, str, Mapping[str, Any]]  # a metric, a subgroup or a silo, and the published numbers
@@ -140,7 +145,7 @@ def explain_gaps(record: Record) -> Iterator[str]:
             reported_reasons.add((place, reason))
             yield f"{place} has no {'calibration' if len(titles) == len(TITLES) else ' or '.join(titles)}: {reason}"
         if not subgroup and len(result.get("groups", ())) == 1:
-            yield f"{name} {ONE_GROUP}"
+            yield f"{name} {NO_SECRET if SECRET_LOST in result else ONE_GROUP}"
         if subgroup and result.get("clipped"):
             yield f"{place} {CLIPPED}"
         if subgroup and result.get("omittedLabels"):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from umbel.aggregation.score_noise import DEVIATION
 from umbel.privacy.counts import ACCURACY
 from umbel.report.metric_notes import describe_labels, label_metrics, list_caveats
 from umbel.report.records import Record, SiloResults
@@ -17,6 +18,7 @@ from umbel.report.validation.estimates import (
     list_silo_estimates,
 )
 from umbel.sdk.metric_kinds.calibration import BRIER, INTERCEPT, SLOPE
+from umbel.sdk.metric_kinds.score_groups import NOISE
 from umbel.sdk.pooled import MEAN
 
 BY_FUNCTION = {
@@ -56,8 +58,13 @@ OVERALL_CALIBRATION = (
     "The ratio of observed to expected events has an interval on the log scale, and the Brier score a t interval."
 )
 FIGURES = (
-    "For the figures, risks were cut at whole percents (tenths below 1%) and merged into groups without small counts; "
-    "proportions have Wilson intervals, and net benefit a Wald interval."
+    "For the figures, risks were merged into groups; proportions have Wilson intervals, and net benefit a Wald "
+    "interval."
+)
+NOISY_GROUPS = (
+    f"For privacy, the events in each group have noise with a standard deviation of {DEVIATION}, centered so that the "
+    "class totals stay exact. The intervals in the figures and in the table of thresholds include its variance. All "
+    "other estimates were computed without noise."
 )
 SUBGROUPS = "Subgroups were declared in advance."
 MERGED = "Levels with too few examples, events or silos were merged with their neighbors (marked +)."
@@ -81,7 +88,8 @@ def write_methods(record: Record, *, has_masks: bool) -> str:
     applies = {
         CALIBRATION: SLOPE in statistics or INTERCEPT in statistics,
         OVERALL_CALIBRATION: BRIER in statistics,
-        FIGURES: any("cutoffs" in details for details in overall.pooled.values()),
+        FIGURES: any(len(details.get("cutoffs", ())) > 1 for details in overall.pooled.values()),
+        NOISY_GROUPS: any(details.get(NOISE) for details in overall.pooled.values()),
         SUBGROUPS: bool(rows),
         MERGED: any(len(row["levels"]) > 1 for row in rows),
         COVERAGE: any(results.intervals for results in (overall, *record.by_silo.values())),

@@ -11,7 +11,7 @@ from umbel.sdk.metric_kinds.calibration import compute_calibration
 from umbel.sdk.metric_kinds.histogram import ScoreHistogram
 from umbel.sdk.metric_kinds.intervals import Interval, average_intervals
 from umbel.sdk.metric_kinds.layouts import MaskedLayout
-from umbel.sdk.metric_kinds.score_groups import group_by_risk, group_by_size
+from umbel.sdk.metric_kinds.score_groups import group_scores
 
 MEASURES = ("auc", "average_precision")
 PROBABILITY_KEYS = 2**15  # the key of a probability is closer to 0 than this
@@ -94,8 +94,7 @@ class BinaryCurve(Curves):
         if self.has_rare_class(sums, min_count) or not histogram.has_both_classes:
             return {}
         # Both measures get the same groups, because two sets of groups could differ by one patient.
-        group = group_by_risk if at_test_silos and histogram.has_probabilities else group_by_size
-        return group(histogram, min_count)
+        return group_scores(histogram, min_count)
 
     def statistics(self, sums: Sums, min_count: int) -> Details:
         (histogram,) = self._histograms(sums)

@@ -28,10 +28,14 @@ def locate_leading_digit(number: float) -> int:
     return -int(f"{number:.2e}".partition("e")[2])
 
 
-def wilson(successes: float, trials: float) -> Interval:
-    """Returns the Wilson score interval of a proportion."""
+def wilson(successes: float, trials: float, noise_variance: float = 0.0) -> Interval:
+    """Returns the Wilson score interval of a proportion, whose successes may have noise.
+
+    Its limits solve (successes − trials × p)² = Z² × (trials × p × (1 − p) + noise_variance).
+    """
     center = successes + Z**2 / 2
-    half_width = Z * math.sqrt(successes * (trials - successes) / trials + Z**2 / 4)
+    variance = successes * (trials - successes) / trials + noise_variance * (1 + Z**2 / trials)
+    half_width = Z * math.sqrt(variance + Z**2 / 4)
     return max(0.0, (center - half_width) / (trials + Z**2)), min(1.0, (center + half_width) / (trials + Z**2))
 
 

@@ -1,13 +1,14 @@
 """Merges a histogram of scores into the groups from which the report draws its curves.
 
-A group is [negatives, positives, mean score], and the highest scores come first. No count lies between 0 and the
-privacy threshold, but a group can have only one outcome.
+A group is [negatives, positives, mean score], and the highest scores come first. The counts are exact here, and get
+their noise in `umbel.aggregation.score_noise`.
+
+Cutoffs depend only on the scores and the number of groups, so they say nothing about the patients next to them. They
+split the sum of p(1 − p) equally. That sum is the variance of a group's events, so the noise is equally small beside
+the sampling error in every group.
 """
 
 from __future__ import annotations
-
-from collections.abc import Callable
-from typing import Any
 
 import numpy as np
 
@@ -16,53 +17,63 @@ from umbel.sdk.metric_kinds.base import Details, Floats
 from umbel.sdk.metric_kinds.histogram import ScoreHistogram, bins_of, sigmoid
 from umbel.sdk.metric_kinds.intervals import round_to_two_digits
 
-MAX_GROUPS = 20  # of `group_by_size`
-CUTOFFS = np.concatenate([np.arange(10) / 1000, np.arange(1, 100) / 100])
+NOISE = "noise"  # in a metric's details: the standard deviation of the noise on each group's events
+SECRET_LOST = "noiseSecretLost"
+
+MIN_GROUPS = 3
+MAX_GROUPS = 20
+# Two significant digits from 0.0001 up, and tenths of a percent above 99 %.
+CUTOFFS = np.concatenate([[0], *(np.arange(10, 100) / 10**n for n in (5, 4, 3, 2)), np.arange(991, 1000) / 1000])
 
 
-def group_by_size(histogram: ScoreHistogram, min_count: int) -> Details:
-    """Returns ``groups`` of similar size. Their mean score is None unless the scores are probabilities.
+def group_scores(histogram: ScoreHistogram, min_count: int) -> Details:
+    """Returns ``groups`` of at least ``min_count`` examples. A single group has only the class totals.
 
-    Such a group usually closes on an event, so its cutoff would reveal that patient's outcome and is not returned.
+    Probabilities also get ``cutoffs``, the lower bound of each group. Other scores are split into groups of equal size,
+    whose mean score is None.
     """
-    target_size = (histogram.negatives + histogram.positives).sum() / MAX_GROUPS
-    groups = [np.zeros(3)]
-    for row in _tabulate(histogram):
-        if groups[-1][:2].sum() >= target_size and not _has_small_count(groups[-1], min_count):
-            groups.append(np.zeros(3))
-        groups[-1] += row
-    # The last group has only what was left over, and may have to join those before it.
-    while _has_small_count(groups[-1], min_count):
-        groups[-2:] = [groups[-2] + groups[-1]]
-    has_mean = histogram.has_probabilities
-    return {"groups": [_describe(group, lambda mean: round(mean, 3) if has_mean else None) for group in groups]}
-
-
-def group_by_risk(histogram: ScoreHistogram, min_count: int) -> Details:
-    """Returns ``groups`` of probabilities, and as ``cutoffs`` the lower bound of each."""
-    steps = np.zeros((len(CUTOFFS), 3))
-    np.add.at(steps, np.searchsorted(bins_of(CUTOFFS), histogram.bins, side="right") - 1, _tabulate(histogram))
-    # The blocks do not depend on outcomes, so a cutoff says nothing about the patient next to it.
-    blocks = merge_runs(len(steps), lambda run: bool(steps[run, :2].sum() >= min_count))
-    totals = np.array([steps[block].sum(axis=0) for block in blocks])
-    groups = merge_runs(len(blocks), lambda run: not _has_small_count(totals[run].sum(axis=0), min_count))[::-1]
+    wanted = _count_groups(histogram, min_count)
+    _, negatives, positives = histogram
+    examples = negatives + positives
+    if not histogram.has_probabilities:
+        starts = _split(weights=examples, examples=examples, wanted=wanted, min_count=min_count)
+        counts = np.add.reduceat(np.column_stack([negatives, positives]), starts)
+        return {"groups": [[int(others), int(events), None] for others, events in counts]}
+    risks = sigmoid(histogram.logits)
+    # A step has the bins between two neighbors among `CUTOFFS`.
+    cutoffs = CUTOFFS[np.searchsorted(bins_of(CUTOFFS), histogram.bins, side="right") - 1]
+    first_bins = np.flatnonzero(np.diff(cutoffs, prepend=1))
+    bins = np.column_stack([negatives, positives, examples * risks, examples * risks * (1 - risks)])
+    steps = np.add.reduceat(bins, first_bins)
+    starts = _split(weights=steps[:, 3], examples=steps[:, :2].sum(axis=1), wanted=wanted, min_count=min_count)
+    between = [_choose_cutoff(above=cutoffs[first - 1], below=cutoffs[first]) for first in first_bins[starts[1:]]]
     return {
-        "groups": [_describe(totals[group].sum(axis=0), round_to_two_digits) for group in groups],
-        "cutoffs": [float(CUTOFFS[blocks[group.start].start]) for group in groups],
+        "groups": [
+            [int(others), int(events), round_to_two_digits(risk_sum / (others + events))]
+            for others, events, risk_sum, _ in np.add.reduceat(steps, starts).tolist()
+        ],
+        "cutoffs": [*between, 0.0],
     }
 
 
-def _tabulate(histogram: ScoreHistogram) -> Floats:
-    """Returns each bin's negatives, positives and sum of scores."""
-    _, negatives, positives = histogram
-    return np.stack([negatives, positives, (negatives + positives) * sigmoid(histogram.logits)], axis=1)
+def _count_groups(histogram: ScoreHistogram, min_count: int) -> int:
+    rarer = int(min(histogram.negatives.sum(), histogram.positives.sum()))
+    count = min(MAX_GROUPS, rarer // min_count)
+    return count if count >= MIN_GROUPS or min_count == 1 else 1
 
 
-def _has_small_count(group: Floats, min_count: int) -> bool:
-    negatives, positives, _ = group
-    return bool(0 < negatives < min_count or 0 < positives < min_count)
+def _split(*, weights: Floats, examples: Floats, wanted: int, min_count: int) -> list[int]:
+    """Returns where each run of rows starts. Tied scores and ``min_count`` can leave fewer runs than ``wanted``."""
+    starts = np.arange(len(weights))  # a score with few levels keeps them
+    if len(weights) > wanted:
+        targets = weights.sum() * np.arange(1, wanted) / wanted
+        nearest = abs(np.cumsum(weights[:-1]) - targets[:, None]).argmin(axis=1) + 1
+        starts = np.unique([0, *nearest])
+    sizes = np.add.reduceat(examples, starts)
+    return [int(starts[run.start]) for run in merge_runs(len(sizes), lambda run: bool(sizes[run].sum() >= min_count))]
 
 
-def _describe(group: Floats, round_mean: Callable[[float], float | None]) -> list[Any]:
-    negatives, positives, score_sum = group
-    return [int(negatives), int(positives), round_mean(float(score_sum / (negatives + positives)))]
+def _choose_cutoff(*, above: float, below: float) -> float:
+    """Returns the middle one of the cutoffs that separate two steps, so that it is no patient's rounded score."""
+    candidates = CUTOFFS[(below < CUTOFFS) & (above >= CUTOFFS)]
+    return float(candidates[abs(candidates - (above + below) / 2).argmin()])
