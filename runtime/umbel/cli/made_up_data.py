@@ -7,6 +7,7 @@ server's sample.
 from __future__ import annotations
 
 import gzip
+import json
 import struct
 from pathlib import Path
 
@@ -15,6 +16,8 @@ from numpy.typing import NDArray
 
 CLASSES = ("healthy", "ill")
 WORDS = "rested fit calm active walks eats sleeps today again mild tired pale cough fever dizzy pain".split()  # noqa: SIM905
+REQUESTS = {"I lost my card": "cards", "My transfer is late": "payments", "I forgot my password": "online banking"}
+FURTHER_SENTENCES = (" We will reply within {} days.", " Please keep the number of your case, which is {}.")
 
 
 def write_table(path: Path, silo: int) -> None:
@@ -40,6 +43,17 @@ def write_texts(path: Path, silo: int) -> None:
     words = (WORDS[:10], WORDS[6:])
     lines = [f"{' '.join(random.choice(words[n % 2], 8))},{CLASSES[n % 2]}" for n in range(200 if silo else 5)]
     path.write_text("\n".join(["text,label", *lines, ""]), "utf-8")
+
+
+def write_chats(path: Path, silo: int) -> None:
+    """Writes a bank's answers to its customers. Each silo's answers are one sentence longer than the last one's."""
+    random = np.random.default_rng(silo)
+    lines = []
+    for request in random.choice(list(REQUESTS), 30 if silo else 5):
+        further = "".join(sentence.format(random.integers(2, 10)) for sentence in FURTHER_SENTENCES[: max(0, silo - 1)])
+        prompt = f"{request}, and have waited for {random.integers(2, 30)} days."
+        lines.append(json.dumps({"prompt": prompt, "answer": f"Our team for {REQUESTS[request]} will help.{further}"}))
+    path.write_text("\n".join([*lines, ""]), "utf-8")
 
 
 def write_scans(folder: Path, silo: int) -> None:

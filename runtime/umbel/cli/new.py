@@ -21,7 +21,7 @@ from umbel.manifest.fields.scalars import LABEL
 from umbel.report.units import quoted
 
 INITIAL_EVALUATION = "  evaluation: {initial: true}    # the model before round 1 is the baseline\n"
-TEMPLATES = ("script", "torch", "transformers", "lightning", "monai", "numpy", "sklearn", "evaluation")
+TEMPLATES = ("script", "torch", "transformers", "trl", "lightning", "monai", "numpy", "sklearn", "evaluation")
 CLIENTS = ("numpy", "sklearn")
 SOURCES = resources.files("umbel.cli") / "templates"
 
@@ -145,13 +145,18 @@ def _files(template: str, name: str) -> dict[str, str]:
 
 
 def _suffix(template: str) -> str:
-    return "" if template == "monai" else ".csv"
+    return {"monai": "", "trl": ".jsonl"}.get(template, ".csv")
 
 
 def _write_data(directory: Path, template: str) -> None:
-    from umbel.cli.made_up_data import write_patients, write_scans, write_table, write_texts  # imports NumPy
+    from umbel.cli import made_up_data  # imports NumPy
 
-    write = {"monai": write_scans, "transformers": write_texts, "evaluation": write_patients}.get(template, write_table)
+    write = {
+        "monai": made_up_data.write_scans,
+        "transformers": made_up_data.write_texts,
+        "trl": made_up_data.write_chats,
+        "evaluation": made_up_data.write_patients,
+    }.get(template, made_up_data.write_table)
     if template not in CLIENTS:
         write(directory / f"sample{_suffix(template)}", 0)
     (directory / "data").mkdir()

@@ -53,7 +53,7 @@ def run_training(
         return _evaluate_each_model(run, trainer)
     earlier_best = None
     if run.resumed:
-        resume_from_checkpoint = str(next(run.resumed.iterdir()))  # the only entry, checkpoint-STEP
+        resume_from_checkpoint = str(next(run.resumed.glob("checkpoint-*")))  # TRL writes a model card beside it
         trainer.args.restore_callback_states_from_checkpoint = True
         earlier_best = TrainerState.load_from_json(f"{resume_from_checkpoint}/trainer_state.json").best_model_checkpoint
     first = TransformersRounds(run, trainer, run.best.files.relocate(earlier_best or ""))
