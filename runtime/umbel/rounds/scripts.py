@@ -57,9 +57,10 @@ def find_restored_round(state: State, attempt: Attempt) -> int:
     if not (state.settings.has_script and len(attempt.restored_rounds) == 1):
         return 0
     spec = state.job.spec
-    # Noise or a lossy encoding makes another model of the same weights.
+    # The server's noise or a lossy encoding makes another model of the same weights.
     update_encodings = {state.job.over(scheme).spec.compression.updates for scheme in spec.server.ports}
-    is_exact = state.settings.noise is None and {*update_encodings, spec.compression.model} == {"None"}
+    noise = state.settings.noise
+    is_exact = (noise is None or noise.in_silos) and {*update_encodings, spec.compression.model} == {"None"}
     (named,) = attempt.restored_rounds
     return named if is_exact and named < attempt.round else 0
 

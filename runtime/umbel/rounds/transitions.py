@@ -238,7 +238,8 @@ def _open_round(state: State) -> bool:
     if number == 1:
         state.round_opened_at = state.working_seconds
         state.saved.absences.opened_at = state.saved.active_seconds
-    if state.settings.noise is not None:  # every attempt counts in the published ε, also one that will be abandoned
+    # Every attempt counts in the published ε, also one that will be abandoned. Scripts run to their ends for free.
+    if state.settings.noise is not None and not state.saved.ending:
         state.saved.trainings += 1
     state.unsaved = True
     previous = state.attempt if state.get_stragglers() else None

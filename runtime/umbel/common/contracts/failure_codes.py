@@ -181,6 +181,115 @@ UNKNOWN_LOOP_LENGTH = _define(
     "set spec.rounds.total",
 )
 
+# ---- DP-SGD in a script
+
+PRIVATE_SCRIPT_KIND: Final = _define(
+    "PrivateScriptKind",
+    "Umbel cannot train or evaluate this kind of script by DP-SGD",
+    "`attach` a Trainer, SFTTrainer or DPOTrainer of Hugging Face, or pass a torch model and its loss to "
+    "`umbel.torch.federate_loss`, and name that client in spec.app.client",
+)
+PRIVATE_PACKING: Final = _define(
+    "PrivatePacking",
+    "packing joins several examples in one row, but DP-SGD has to sample and clip each by itself",
+    "set packing=False and eval_packing=False",
+)
+PRIVATE_STREAM: Final = _define(
+    "PrivateStream",
+    "DP-SGD draws and counts single rows, which a streamed dataset does not allow",
+    "load the dataset with streaming=False",
+)
+PRIVATE_OWN_METHOD: Final = _define(
+    "PrivateOwnMethod",
+    "the trainer has its own training_step, loader or sampler, which DP-SGD has to replace",
+    "remove that method, and put a custom loss into compute_loss",
+)
+PRIVATE_SAMPLER: Final = _define(
+    "PrivateSampler",
+    "DP-SGD draws each batch at random, and cannot order or group the examples",
+    "remove train_sampling_strategy or group_by_length",
+)
+PRIVATE_COLLATOR_SEED: Final = _define(
+    "PrivateCollatorSeed",
+    "the data collator has its own seed, so its random numbers would show which examples were drawn",
+    "remove the collator's seed argument",
+)
+PRIVATE_COMPARING_LOSS: Final = _define(
+    "PrivateComparingLoss",
+    "the trainer's loss compares the examples of a batch, but DP-SGD computes it for one at a time",
+    'use another loss_type, such as "sigmoid"',
+)
+PRIVATE_FP16: Final = _define(
+    "PrivateFp16",
+    "fp16 scales the loss and skips steps by gradients that have no noise",
+    "set fp16=False, and use bf16=True",
+)
+PRIVATE_AUTO_BATCH_SIZE: Final = _define(
+    "PrivateAutoBatchSize",
+    "auto_find_batch_size would change the sampling rate depending on the data",
+    "set auto_find_batch_size=False; DP-SGD computes one example at a time anyway",
+)
+PRIVATE_PLATEAU: Final = _define(
+    "PrivatePlateau",
+    "DP-SGD does not support a scheduler that reads a metric",
+    'use a fixed lr_scheduler_type, such as "cosine"',
+)
+PRIVATE_OPTIMIZER: Final = _define(
+    "PrivateOptimizer",
+    "the optimizer reads the loss, or changes the weights outside its step, as during `backward`",
+    'use an ordinary optimizer, such as optim="adamw_torch"',
+)
+PRIVATE_USED_OPTIMIZER: Final = _define(
+    "PrivateUsedOptimizer",
+    "the trainer or its optimizer has trained before `attach`, so its state has gradients without noise",
+    "remove that training, or create a new trainer and optimizer after it",
+)
+PRIVATE_OWN_CHECKPOINT: Final = _define(
+    "PrivateOwnCheckpoint",
+    "the script's own checkpoint may have an optimizer that was trained without noise",
+    "remove resume_from_checkpoint; Umbel resumes a restarted silo by itself",
+)
+PRIVATE_RANKS: Final = _define(
+    "PrivateRanks",
+    "DP-SGD runs in one process on one device, but the silo has several ranks or GPUs",
+    "give the silo one rank and one GPU",
+)
+PRIVATE_LAYER: Final = _define(
+    "PrivateLayer",
+    "a layer stores values from the examples without noise, as BatchNorm and an Embedding with max_norm do",
+    "use a model without that layer, such as one with LayerNorm",
+)
+PRIVATE_DECLARED_COUNT: Final = _define(
+    "PrivateDeclaredCount",
+    "`attach` was passed a count other than that of the dataset's rows, and it would leave the silo without noise",
+    "remove examples= and held_out= from `attach`",
+)
+PRIVATE_MONITORED_METRIC: Final = _define(
+    "PrivateMonitoredMetric",
+    "metric_for_best_model names a metric that differential privacy does not release",
+    "set that metric's min and max in spec.metrics",
+)
+PRIVATE_PERPLEXITY: Final = _define(
+    "PrivatePerplexity",
+    "differential privacy releases means over examples, and a perplexity is none",
+    "remove perplexity from spec.metrics, and set the min and max of loss",
+)
+PRIVATE_OWN_METRICS: Final = _define(
+    "PrivateOwnMetrics",
+    "Umbel cannot bound what one example does to the numbers that a script passes to `report`",
+    "remove `report`, and compute the metrics in the trainer's compute_metrics",
+)
+PRIVATE_FINAL_WEIGHTS: Final = _define(
+    "PrivateFinalWeights",
+    "the script's final weights are no global model of the job, so they may have data without noise",
+    "do not change the weights after the training, except with load_best_model_at_end",
+)
+PRIVATE_NO_OPACUS: Final = _define(
+    "PrivateNoOpacus",
+    "DP-SGD needs the package opacus, which is not installed",
+    "add opacus to the job's requirements.txt, or run `pip install opacus`",
+)
+
 # ---- frameworks
 
 TRAINING_STATE_LOST: Final = _define(

@@ -41,7 +41,7 @@ class Exclusion:
         return Fault(f"spec.{self.field}", fault, self.remedy)
 
 
-def _unit(unit: str) -> Setting:
+def privacy_unit(unit: str) -> Setting:
     def holds(spec: Spec) -> bool:
         return spec.privacy.differential_privacy is not None and spec.privacy.differential_privacy.unit == unit
 
@@ -86,7 +86,7 @@ NOISE = Setting(
     lambda spec: spec.privacy.differential_privacy is not None,
     "has(self.privacy.differentialPrivacy)",
 )
-MEMBER = _unit("Member")
+MEMBER = privacy_unit("Member")
 DP_SGD = Setting(
     "privacy.differentialPrivacy.unit: Example or Person",
     lambda spec: NOISE.holds(spec) and not MEMBER.holds(spec),

@@ -34,6 +34,7 @@ class DeclaredTraining:
         persons: Groups the examples by person, or None if each example is a unit.
         length: The round's (epochs, steps). A step count overrides the epochs.
         loss: The user's per-example loss function.
+        vectorized: Whether to try vmap on the loss.
     """
 
     def __init__(
@@ -44,6 +45,8 @@ class DeclaredTraining:
         persons: Persons | None,
         length: tuple[float, int | None],
         loss: Loss,
+        *,
+        vectorized: bool = True,
     ) -> None:
         dp_sgd = call_of(ctx).dp_sgd
         random_source = RandomSource.of(ctx, dp_sgd is not None and dp_sgd.secret)
@@ -59,7 +62,7 @@ class DeclaredTraining:
             refuse_repeated_rows(loader.dataset, indices_of(loader))
         self.noise = None if dp_sgd is None else RoundNoise(ctx, dp_sgd, random_source, self.batches, length)
         self._clip = math.inf if dp_sgd is None else dp_sgd.clip
-        self._gradients = ClippedGradients(module, loss, self._clip, spare_units=self._spare_units)
+        self._gradients = ClippedGradients(module, loss, self._clip, vectorized, self._spare_units)
         self._trainable = set(self._gradients.parameters)  # all are sent, whichever of them the optimizer trains
         self._module = module
         self._loss = loss
@@ -79,7 +82,7 @@ class DeclaredTraining:
 
     def try_loss(self) -> None:
         """Computes one gradient and discards it, to detect errors before the first round. Raises Unsupported."""
-        with self._guarded():
+        with self.guarded():
             self._gradients.add(self.batches.first(), self._gradients.zeros())
 
     def restrict_to(self, optimizer: torch.optim.Optimizer) -> None:
@@ -102,12 +105,14 @@ class DeclaredTraining:
 
     def train(self, optimizer: torch.optim.Optimizer, batches: Iterable[Iterator[UnitGroup]]) -> None:
         """Takes one step for each batch, also for an empty one. Raises Unsupported."""
-        with self._guarded():
+        with self.guarded():
             for batch in batches:
-                self._step(optimizer, batch)
+                self.set_gradients(batch)
+                optimizer.step()
+                self._module.zero_grad()
 
-    def _step(self, optimizer: torch.optim.Optimizer, batch: Iterator[UnitGroup]) -> None:
-        """Takes a step along (noise + sum of the clipped gradients) / expected batch size."""
+    def set_gradients(self, batch: Iterator[UnitGroup]) -> None:
+        """Sets ``.grad`` to (noise + sum of the clipped gradients) / expected batch size. Raises Unsupported."""
         parameters = self._gradients.parameters
         totals = self._gradients.zeros() if self.noise is None else self.noise.draw_for_step(parameters)
         for microbatch in batch:
@@ -117,11 +122,10 @@ class DeclaredTraining:
                 self.noise.round_to_grid(total)
             # Dividing by the actual size would reveal how many units were sampled.
             parameter.grad = total.div_(self.batches.expected_size).to(parameter.dtype)
-        optimizer.step()
-        self._module.zero_grad()
 
     @contextlib.contextmanager
-    def _guarded(self) -> Iterator[None]:
+    def guarded(self) -> Iterator[None]:
+        """Raises Unsupported if anything but an optimizer's step changes the module in the block."""
         guard = ModuleGuard(self._module, self._trainable)
         with guard.attached(), torch.enable_grad():
             yield

@@ -6,7 +6,8 @@ array of row indices, and the trainer gets the rows at these indices.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import contextlib
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Any
 
@@ -24,8 +25,15 @@ NO_ROWS = (
 )
 
 
-def evaluate_rows(trainer: Any, held_out: Any, wanted: Ranges) -> Mapping[str, float]:
-    """Returns the bounded metrics. ``held_out`` counts if the trainer has none of its own. Raises Unsupported."""
+def evaluate_rows(
+    trainer: Any, held_out: Any, wanted: Ranges, evaluate: Callable[[], Any] | None = None
+) -> Mapping[str, float]:
+    """Returns the bounded metrics. Raises Unsupported.
+
+    Args:
+        held_out: The rows, if the trainer has none of its own.
+        evaluate: The trainer's own method, if it has been replaced.
+    """
     rows = held_out if trainer.eval_dataset is None else trainer.eval_dataset
     # TRL's packing joins several examples in one row.
     is_packed = getattr(trainer.args, "eval_packing", None)
@@ -37,16 +45,28 @@ def evaluate_rows(trainer: Any, held_out: Any, wanted: Ranges) -> Mapping[str, f
     if count is None:
         raise refusal(NO_ROWS, f"a {type(rows).__name__}")
     arguments = trainer.args
-    handler = trainer.callback_handler
-    saved = trainer.eval_dataset, arguments.dataloader_persistent_workers, handler.callbacks
-    handler.callbacks = []  # they would print each example's result, or send it to a tracker
+    saved = trainer.eval_dataset, arguments.dataloader_persistent_workers
     arguments.dataloader_persistent_workers = False  # the trainer would use the first example's loader for all
+    evaluate_indices = partial(_evaluate, trainer, evaluate or trainer.evaluate, rows)
     try:
-        return evaluate_per_example(partial(_evaluate, trainer, rows), np.arange(count), wanted)
+        with without_callbacks(trainer):
+            return evaluate_per_example(evaluate_indices, np.arange(count), wanted)
     finally:
-        trainer.eval_dataset, arguments.dataloader_persistent_workers, handler.callbacks = saved
+        trainer.eval_dataset, arguments.dataloader_persistent_workers = saved
 
 
-def _evaluate(trainer: Any, rows: Any, indices: Any) -> Any:
+@contextlib.contextmanager
+def without_callbacks(trainer: Any) -> Iterator[None]:
+    """Keeps results from the trainer's history, and from its callbacks, which would print or upload them."""
+    handler, state = trainer.callback_handler, trainer.state
+    saved = handler.callbacks, state.log_history
+    handler.callbacks, state.log_history = [], []
+    try:
+        yield
+    finally:
+        handler.callbacks, state.log_history = saved
+
+
+def _evaluate(trainer: Any, evaluate: Callable[[], Any], rows: Any, indices: Any) -> Any:
     trainer.eval_dataset = data.Subset(rows, [int(index) for index in indices])
-    return trainer.evaluate()
+    return evaluate()
