@@ -90,6 +90,13 @@ def test_a_rule_has_its_net_benefit_at_every_threshold():
     assert benefits == pytest.approx(expected)
 
 
+def test_the_curves_start_and_end_at_the_points_that_every_model_has():
+    figures = draw(ILL, model=RISK)
+    _, first, *_, last = figures["roc"].points
+    assert (first, last) == (("model", 0, 0, 0, 0), ("model", 1, 1, 1, 1))
+    assert figures["decision-curve"].points[1][1:3] == pytest.approx((0, ILL.mean()))
+
+
 def test_two_risks_are_no_rule():
     _, *rows = draw(ILL, model=np.where(RISK > 0.3, 0.6, 0.1))["decision-curve"].points
     assert len(rows) == 1

@@ -172,7 +172,7 @@ def measure_coverage(patients: int, mean_logit: float, studies: int) -> dict[str
             "calibration": (np.diff(events_below[below]) / np.diff(below), [row[4:6] for row in points["calibration"]]),
             "decision-curve": (
                 (found - treated * cutoffs) / (1 - cutoffs) / len(population),
-                [row[3:5] for row in points["decision-curve"]],
+                [row[3:5] for row in points["decision-curve"][1:]],
             ),
         }
         for name, (truth, intervals) in truths.items():

@@ -133,12 +133,13 @@ def _draw_roc(metrics: Sequence[ScoreGroups]) -> Figure:
     plot = Plot(PlotAxis("1 − specificity", UNIT_TICKS), PlotAxis("Sensitivity", UNIT_TICKS))
     rows: list[Sequence[object]] = [("metric", "false_positive_rate", "sensitivity", "low", "high")]
     for number, groups in enumerate(metrics):
-        counts = zip(accumulate(groups.negatives, initial=0), accumulate(groups.positives, initial=0), strict=True)
+        counts = zip(accumulate(groups.negatives[:-1]), accumulate(groups.positives[:-1]), strict=True)
         events, others = sum(groups.positives), sum(groups.negatives)
-        points = [
+        inner = (
             Point(fp / others, *_proportion(tp, events, groups.noise_variance(parts)))
-            for parts, (fp, tp) in enumerate(counts)
-        ]
+            for parts, (fp, tp) in enumerate(counts, 1)
+        )
+        points = [Point(0.0, 0.0, 0.0, 0.0), *inner, Point(1.0, 1.0, 1.0, 1.0)]  # the ends hold by definition
         plot.add_series(number, f"{groups.name}: {groups.estimate.format()}", points)
         rows += ((groups.name, *point) for point in points)
     plot.add_reference("Chance", DIAGONAL)
@@ -184,13 +185,15 @@ def _list_net_benefits(groups: ScoreGroups) -> list[Point]:
     thresholds = groups.thresholds()
     if groups.is_rule:
         thresholds = [thresholds[0]._replace(cutoff=cutoff) for cutoff in PERCENTS[1:]]
+    elif len(thresholds) > 1:  # at a threshold of 0, every model treats all
+        thresholds.insert(0, Threshold(0.0, sum(groups.positives), sum(groups.negatives), 0, 0))
     return [threshold.net_benefit() for threshold in thresholds]
 
 
 def _find_axis_end(points: Sequence[Point], prevalence: float) -> float:
     """Returns the highest threshold at which a metric has a visible benefit, or at least some room for Treat all."""
     beneficial = (point.x for point in points if point.y > VISIBLE_BENEFIT * prevalence)
-    return max(points[0].x, *beneficial, min(1, 2 * prevalence))
+    return max(next(point.x for point in points if point.x), *beneficial, min(1, 2 * prevalence))
 
 
 def _draw_decision_curve(metrics: dict[int, ScoreGroups]) -> Figure:
@@ -210,7 +213,7 @@ def _draw_decision_curve(metrics: dict[int, ScoreGroups]) -> Figure:
         label = "Treat all" if len(prevalences) == 1 else f"Treat all ({name}, from {prevalence:.3g})"
         plot.add_reference(label, [(cutoff, _treat_all(prevalence, cutoff)) for cutoff in cutoffs])
     plot.add_reference("Treat none", [(0, 0), (1, 0)], css="axis")
-    caption = "Net benefit at the cutoffs between score groups, with 95% intervals. It is not extrapolated beyond them."
+    caption = "Net benefit at the cutoffs between score groups, with 95% intervals. It ends at the highest cutoff."
     if any(groups.is_rule for groups in metrics.values()):
         caption += " A yes-or-no rule treats the same examples at every threshold."
     caption += _describe_noise(metrics.values())
