@@ -29,6 +29,7 @@ from umbel.script.keep_check import KeepCheck
 from umbel.script.messages import Validated
 from umbel.script.tensor_pickles import TensorUnpickler, TensorWriter
 from umbel.sdk.api import ScriptFailed
+from umbel.sdk.seeding import mix_secret
 
 # The files of a checkpoint.
 KEPT = "kept"  # a pickle of the position, the generators, and the objects' states without their tensors
@@ -163,6 +164,7 @@ class KeptObjects:
             "pickles": pickles,
             "undecided": undecided,
             "by_rank": generators,
+            "has_secret": bool(client.task.secret),
             "model_digests": self.model_digests,
             "digests_before_cast": self.digests_before_cast,
             "validations": self._validations,
@@ -219,6 +221,8 @@ class KeptObjects:
         self._validations = saved.get("validations", {})
         by_rank = saved.get("by_rank") or [saved["generators"]]  # 0.4.0 has those of rank 0
         restore_default_generators(by_rank[client.rank % len(by_rank)])  # the silo may have got more ranks
+        if not saved.get("has_secret"):  # this job may continue one that had a public seed
+            mix_secret(client.task.secret)
 
     def _split_added(self, saved: Any) -> tuple[KeptObjects, list[Any]]:
         """Returns the objects that ``keep`` had at the checkpoint, and those that a corrected script has added."""

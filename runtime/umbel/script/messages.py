@@ -64,6 +64,7 @@ class ScriptTask:
         wants_top: The client has a use for `TopReached`.
         local_parameters: spec.model.localParameters.
         starts_from_file: The initial model is a checkpoint, and not from a run of the script on the sample.
+        secret: What the script mixes into the default generators when it enters its loop; 0 for nothing.
     """
 
     kind: Literal["initial", "train", "evaluate", "finish"]
@@ -90,6 +91,7 @@ class ScriptTask:
     wants_top: bool = False
     local_parameters: Sequence[str] = ()
     starts_from_file: bool = False
+    secret: int = field(default=0, repr=False)
 
 
 class RankPlace(NamedTuple):

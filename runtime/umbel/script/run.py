@@ -42,6 +42,7 @@ from umbel.script.model import ScriptModel
 from umbel.script.reported_values import ReportedValues, convert_to_floats
 from umbel.script.weights import Weights
 from umbel.sdk.api import WrongResult
+from umbel.sdk.seeding import mix_secret
 
 T = TypeVar("T")
 
@@ -209,6 +210,7 @@ class ScriptRun(ABC):
         while client.task.kind == "initial":
             client.answer(Nothing(), weights.get(client.task.names or description.shapes))
         weights.keep_own_values(client.task.local_parameters)
+        mix_secret(client.task.secret)
         if client.task.kind != "finish" and 0 < client.task.rounds < (self.planned_rounds or 0):
             client.remark("low cap", LOW_CAP.format(self.planned_rounds, client.task.rounds))
 

@@ -60,6 +60,7 @@ class Call:
     dp_sgd: DpSgd | None = None
     weight: int = 0  # the silo's weight in the mean of buffers; 0 stands for its number of examples
     single_updates: bool = False  # the strategy picks among updates, and takes no mean
+    secret: int = field(default=0, repr=False)  # if not 0, it replaces the job's seed; see `context.seed_of`
 
     # For `Client.initial`.
     only_initial: bool = False  # no other call follows, so the returned arrays may be views of the model

@@ -18,7 +18,7 @@ from umbel.sdk.call import Call
 from umbel.sdk.data_names import KEY, NO_NAMES, DataNames, names_in
 from umbel.sdk.device import device
 from umbel.sdk.loaders import passes_of
-from umbel.sdk.seeding import sequence
+from umbel.sdk.seeding import seed_globals, sequence
 from umbel.sdk.step_counter import StepCounter
 from umbel.sdk.transforms import seed_transforms
 
@@ -91,7 +91,7 @@ class Context:
             result of ``spec.prepare``.
         role: ``Train``, or ``Evaluate`` in a test silo, where `Client.num_examples` counts the held-out examples and
             `Client.fit` is never called.
-        seed: The job's seed. It is public, so never draw the noise of differential privacy from it.
+        seed: ``spec.seed``, or 0 if it is not set. It is public, so never draw noise from it.
         round: The current round, from 1. It is 0 outside a round.
         rounds: The job's total number of rounds. It is 0 outside a round, and if an older server does not send it.
         state: Arrays by name that this silo keeps. What `fit` leaves here takes effect once the server has committed a
@@ -136,8 +136,8 @@ class Context:
     @cached_property
     def generator(self) -> np.random.Generator:
         """A NumPy generator seeded by the job's seed, the round and the silo. A repeated attempt draws the same
-        numbers."""
-        return np.random.default_rng(sequence(self.seed, self.round, self.silo))
+        numbers. Without ``spec.seed``, a real silo trains and evaluates with a secret in place of the job's seed."""
+        return np.random.default_rng(sequence(seed_of(self), self.round, self.silo))
 
     @property
     def device(self) -> str:
@@ -195,6 +195,16 @@ def call_of(context: Context) -> Call:
     return context._current_call
 
 
+def seed_of(context: Context) -> int:
+    """Returns the seed of this call's random numbers: the silo's secret, or else the job's seed."""
+    return context._current_call.secret or context.seed
+
+
+def seed_call(context: Context) -> None:
+    """Puts the default generators back to where they were when the call began."""
+    seed_globals(seed_of(context), context.round, context.silo)
+
+
 def changed(context: Context, call: Call | None = None, /, **public_fields: object) -> Context:
     """Returns a copy of the context with other fields, and for another call if one is given."""
     # A simulation makes thousands in a second, and the constructor of a frozen dataclass is slow.
@@ -233,7 +243,7 @@ def seed_loader(context: Context, loader: Any) -> Any:
     """Returns the user's own loader, whose random transforms now follow the seed, the round and the silo."""
     own = unwrapped(loader)
     call = context._current_call
-    seed_transforms(own, context.seed, context.round, context.silo, call.seeded_transforms)
+    seed_transforms(own, seed_of(context), context.round, context.silo, call.seeded_transforms)
     if getattr(own, "persistent_workers", None) is True:
         call.note_persistent_workers(own)
     return own

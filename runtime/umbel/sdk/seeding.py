@@ -1,4 +1,7 @@
-"""Random numbers that depend only on the job's seed, the round and the silo."""
+"""Random numbers that depend only on a seed, the round and the silo.
+
+The seed is the job's public one, which has 32 bits, or a silo's secret, which has 128.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +10,7 @@ import hashlib
 import importlib.util
 import pickle
 import random
+import secrets
 import sys
 from collections.abc import Iterator, Sequence
 from functools import cache
@@ -27,12 +31,31 @@ HALF = np.uint32(16)
 
 Seeds = Sequence[int]  # for random, numpy and torch
 
+SECRET_BITS = 128
+TWISTER = slice(3, 3 + 624)  # where the state of torch's CPU generator, as 64-bit words, has its Mersenne Twister
+
+
+def new_secret() -> int:
+    return secrets.randbits(SECRET_BITS) | 1 << SECRET_BITS
+
+
+def is_secret(seed: int) -> bool:
+    return seed >= 1 << SECRET_BITS
+
+
+def derive_secret(secret: int, *labels: object) -> int:
+    """Returns another secret for each list of labels. It does not reveal the first."""
+    digest = hashlib.blake2b(repr((secret, *labels)).encode(), digest_size=SECRET_BITS // 8).digest()
+    return int.from_bytes(digest, "little") | 1 << SECRET_BITS
+
 
 def sequence(seed: int, round_: int, silo: str) -> np.random.SeedSequence:
     """Returns a seed for (seed, round, silo) that is independent of all others and the same on every machine.
 
     The built-in hash of ``silo`` would differ from process to process.
     """
+    if is_secret(seed):  # `SeedSequence` is no cryptographic hash
+        return np.random.SeedSequence(derive_secret(seed, int(round_), silo))
     name = int.from_bytes(hashlib.sha256(silo.encode()).digest()[:8], "little")
     words: list[int] = []  # 32 bits each, the lowest first, as `SeedSequence` itself splits numbers, but twice as fast
     for number in (seed, round_, name):
@@ -47,6 +70,8 @@ def seeds_of(seed: int, round_: int, silos: Sequence[str]) -> list[Seeds]:
 
     Of many silos they are computed at once, by the steps of `SeedSequence`.
     """
+    if is_secret(seed):
+        return [[derive_secret(seed, int(round_), silo, number) for number in range(3)] for silo in silos]
     if len(silos) < FEW or seed >= WORD or round_ >= WORD:
         return [sequence(seed, round_, silo).generate_state(3).tolist() for silo in silos]
     names = b"".join([hashlib.sha256(silo.encode()).digest()[:8] for silo in silos])
@@ -94,16 +119,51 @@ def seed_globals(seed: int, round_: int, silo: str) -> None:
 def seed_each(first: int, second: int, third: int) -> None:
     """Seeds the same generators, each with its own number."""
     random.seed(first)
-    np.random.seed(second)
+    words = _expand(second, 4).tolist() if is_secret(second) else None
+    np.random.seed(words or second)
     monai = sys.modules.get(MONAI)
-    if monai is not None:
-        monai.Randomizable.R.seed([second, 1])  # shared by all transforms that have no generator of their own
+    if monai is not None:  # its generator is shared by all transforms that have none of their own
+        monai.Randomizable.R.seed([*(words or [second]), 1])
     torch = sys.modules.get("torch")
-    if torch is not None:
-        if _has_accelerator(torch):
-            torch.manual_seed(third)
-        else:  # a hundred times as fast, and the same for processors
-            torch.default_generator.manual_seed(third)
+    if torch is None:
+        return
+    if is_secret(third):
+        _seed_torch_secretly(torch, third)
+    elif _has_accelerator(torch):
+        torch.manual_seed(third)
+    else:  # a hundred times as fast, and the same for processors
+        torch.default_generator.manual_seed(third)
+
+
+def _expand(secret: int, count: int) -> NDArray[np.uint32]:
+    return np.frombuffer(hashlib.shake_128(b"%d" % secret).digest(4 * count), "<u4")
+
+
+def _seed_torch_secretly(torch: Any, secret: int) -> None:
+    """The CPU's generator takes only 32 bits from a number, which are few enough to try them all."""
+    if _has_accelerator(torch):
+        torch.manual_seed(secret % 2**63)
+    torch.default_generator.manual_seed(secret % WORD)  # code may pass `torch.initial_seed()` to NumPy
+    state = torch.default_generator.get_state()
+    state.numpy().view(np.uint64)[TWISTER] = _expand(secret, TWISTER.stop - TWISTER.start)
+    torch.default_generator.set_state(state)
+
+
+def mix_secret(secret: int) -> None:
+    """Seeds each default generator from ``secret`` and its own next numbers. Does nothing if ``secret`` is 0.
+
+    Ranks that the user's code has seeded alike still draw the same numbers, and the others still do not.
+    """
+    if not secret:
+        return
+    torch = sys.modules.get("torch")
+    of_torch = torch and torch.randint(2**62, (), generator=torch.default_generator, device="cpu").item()
+    drawn = (random.getrandbits(64), np.random.bytes(8), of_torch)
+    first, second, third = (derive_secret(secret, number, own) for number, own in enumerate(drawn))
+    seed_each(first, second, third)
+    for finder in sys.meta_path:
+        if isinstance(finder, _TorchSeeder):  # a script may yet import torch
+            finder.seed = third
 
 
 @contextlib.contextmanager
@@ -131,7 +191,7 @@ class _TorchSeeder:
     cost every other client seconds."""
 
     def __init__(self, seed: int) -> None:
-        self._seed = seed
+        self.seed = seed
         self._searching = False
 
     def find_spec(self, name: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
@@ -148,7 +208,10 @@ class _TorchSeeder:
             def execute(torch: Any) -> None:
                 del loader.exec_module
                 loader.exec_module(torch)
-                torch.manual_seed(self._seed)
+                if is_secret(self.seed):
+                    _seed_torch_secretly(torch, self.seed)
+                else:
+                    torch.manual_seed(self.seed)
 
             loader.exec_module = execute
         return spec

@@ -25,7 +25,7 @@ from umbel.frameworks.flower.plan import RoundConfigs, ServerAppPlan, extract_pl
 from umbel.manifest.strategies import DEFAULT_STRATEGY
 from umbel.sdk.api import Client, Evaluation, ReturnError, Unsupported, Update, buffer
 from umbel.sdk.arrays import as_array
-from umbel.sdk.context import Context, call_of
+from umbel.sdk.context import Context, call_of, seed_call
 from umbel.sdk.reported_metrics import Remark, WithRemarks
 from umbel.sdk.seeding import seed_globals
 from umbel.tensors.layout import Array, is_float
@@ -253,7 +253,7 @@ class FlowerClient(Client):
             config = round_configs.get_config(kind, round_, arrays)
         else:
             config = context.run_config | {"server-round": round_}
-        seed_globals(ctx.seed, ctx.round, ctx.silo)  # the plan and the configs have set a seed that all silos share
+        seed_call(ctx)  # the plan and the configs have set a seed that all silos share
         content = style.build_content(kind, arrays, config)
         message = flwr().app.Message(content, context.node_id, kind, group_id=str(round_))
         return style.parse_reply(kind, client_app(message, context))

@@ -16,9 +16,9 @@ from umbel.frameworks.common.returned import split_model_and_metrics
 from umbel.frameworks.inferred.optax_states import OptaxStates
 from umbel.sdk.adapter_state import adapter_state
 from umbel.sdk.api import Buffer, Client, ReturnError, Update
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, seed_call, seed_of
 from umbel.sdk.model_file import ModelFile, Unloaded
-from umbel.sdk.seeding import seed_globals, sequence
+from umbel.sdk.seeding import sequence
 
 BUFFER_COLLECTIONS = {"batch_stats", "opt_state"}  # in Flax
 ARRAYS = (jax.Array, np.ndarray, np.generic)
@@ -200,7 +200,7 @@ class JaxAdapter(Adapter):
         may use NumPy."""
         if self._template is None:
             tree = _unwrap_buffers(_build_tree(self._initial, ctx.seed))
-            seed_globals(ctx.seed, ctx.round, ctx.silo)  # `initial` may have used numpy's generator
+            seed_call(ctx)  # `initial` may have used numpy's generator
             self._template = _leaves_by_name(tree), jax.tree_util.tree_structure(tree)
         return self._template
 
@@ -265,7 +265,7 @@ def _reseed_if_key(leaf: Any, ctx: Context) -> Any:
     """Returns other random keys in each round and silo. Other leaves stay as they are."""
     if not _is_prng_key(leaf):
         return leaf
-    seed = sequence(ctx.seed, ctx.round, ctx.silo).generate_state(1)[0]
+    seed = sequence(seed_of(ctx), ctx.round, ctx.silo).generate_state(1)[0]
     return jax.random.split(jax.random.key(seed, impl=jax.random.key_impl(leaf)), leaf.shape)
 
 

@@ -26,7 +26,7 @@ from umbel.frameworks.keras.frozen import find_frozen_ids
 from umbel.frameworks.keras.names import weights_by_name
 from umbel.sdk.adapter_state import adapter_state
 from umbel.sdk.api import Buffer, Client, Frozen, Tensors, Unsupported, Update
-from umbel.sdk.context import Context, call_of, changed, overwrite, rehearsing
+from umbel.sdk.context import Context, call_of, changed, overwrite, rehearsing, seed_call
 from umbel.sdk.model_file import ModelFile, Unloaded
 from umbel.sdk.reported_metrics import WithRemarks
 from umbel.sdk.seeding import seed_globals
@@ -214,7 +214,7 @@ class KerasAdapter(Adapter, ModelBuilder):
         with rehearsing(ctx, ctx.round), contextlib.suppress(Exception):
             self._measure(parameters, batches, ctx)
         overwrite(ctx, saved_context)  # whose generator begins again
-        seed_globals(ctx.seed, ctx.round, ctx.silo)
+        seed_call(ctx)
 
     def _fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
         refuse_proximal(ctx)
@@ -304,7 +304,7 @@ class KerasAdapter(Adapter, ModelBuilder):
             seed_globals(ctx.seed, 0, "")  # as at the server, because frozen weights are not sent and must be equal
             with keras_steps.watching():  # it may hand optimizer.iterations to a loss
                 model = build(self._source, ctx)
-            seed_globals(ctx.seed, ctx.round, ctx.silo)
+            seed_call(ctx)
             if not model.built or not model.weights:  # a subclassed model may be built while its layers are not
                 raise ValueError("the Keras model has no weights yet; add a keras.Input, or call it on a batch")
             self._holder.hold(model)

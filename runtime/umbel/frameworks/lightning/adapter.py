@@ -19,10 +19,9 @@ from umbel.frameworks.inferred.transformers.trainer_check import CheckedConfigs,
 from umbel.frameworks.torch.adapter import Source, TrainerAdapter
 from umbel.frameworks.trainer_hooks.lightning import interruptible, keep_sigterm, package_of
 from umbel.sdk.api import Client, ReturnError, Unsupported
-from umbel.sdk.context import Context, call_of
+from umbel.sdk.context import Context, call_of, seed_call
 from umbel.sdk.loaders import WholeDataset
 from umbel.sdk.reported_metrics import Remark, WithRemarks
-from umbel.sdk.seeding import seed_globals
 
 LOADER_SUFFIX = "/dataloader_idx_"
 ONLY_IN_FIT = (
@@ -158,7 +157,7 @@ class LightningAdapter(TrainerAdapter):
     def _call_train(self, module: torch.nn.Module, batches: Loader, ctx: Context) -> Any:
         trainer = self._make_trainer(module, ctx)
         data = self._examples.as_returned(ctx)
-        seed_globals(ctx.seed, ctx.round, ctx.silo)  # the script may have called seed_everything
+        seed_call(ctx)  # the script may have called seed_everything
         if is_data_module(data):
             trainer.fit(module, datamodule=data)
         else:

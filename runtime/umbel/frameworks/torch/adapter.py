@@ -43,7 +43,7 @@ from umbel.manifest.traits import Trait
 from umbel.sdk.api import Evaluation, Unsupported, Update
 from umbel.sdk.batches import Batches
 from umbel.sdk.call import RUNNING_WORKERS
-from umbel.sdk.context import Context, call_of, changed, rehearsing
+from umbel.sdk.context import Context, call_of, changed, rehearsing, seed_call
 from umbel.sdk.reported_metrics import Remark
 from umbel.sdk.seeding import seed_globals
 
@@ -216,14 +216,14 @@ class TorchAdapter(Adapter, ModelBuilder):
         probe = Probe(loader, partial(managed.restore, self._client_token), partial(self._train_for_probe, ctx=ctx))
         # The probe draws from a copy of the context, and the seeding is repeated, so that it shifts no random numbers.
         self._loss_is_mean = probe.run(RandomSource.of(changed(ctx), dp_sgd.secret), self._loss_is_mean)
-        seed_globals(ctx.seed, ctx.round, ctx.silo)
+        seed_call(ctx)
         return PrivateTraining(ctx, dp_sgd, loader, self._round_length(ctx), self._loss_is_mean)
 
     def _train_for_probe(self, module: torch.nn.Module, batches: Loader, ctx: Context) -> None:
         """Calls `train` outside the round's count of steps, with the same random numbers each time."""
         self._optimizers(ctx)  # notes their initial state, which the trial must not change
         with rehearsing(ctx, max(1, ctx.round)) as counter:
-            seed_globals(ctx.seed, ctx.round, ctx.silo)
+            seed_call(ctx)
             try:
                 with self._attach_trainers(module, ctx):
                     self._call_train(in_training_mode(module), next(ctx.epochs(batches)), ctx)
@@ -326,7 +326,7 @@ class TorchAdapter(Adapter, ModelBuilder):
                 self._call_train(in_training_mode(module), epoch, ctx)
         managed.restore(self._client_token)
         managed.load(parameters, ctx)
-        seed_globals(ctx.seed, ctx.round, ctx.silo)
+        seed_call(ctx)
 
     def _train_epoch(
         self, module: torch.nn.Module, epoch: Batches[Any], steps: OptimizerSteps, ctx: Context
@@ -445,7 +445,7 @@ class TorchAdapter(Adapter, ModelBuilder):
             factory = partial(self._new_module, ctx)
             module = build_without_weights(factory) if call_of(ctx).without_values else factory()
             self._module_slot.append(ManagedModule(module))
-            seed_globals(ctx.seed, ctx.round, ctx.silo)  # back from the factory's seed to this call's
+            seed_call(ctx)  # back from the factory's seed to this call's
         return self._module_slot[0]
 
     def _new_module(self, ctx: Context) -> torch.nn.Module:

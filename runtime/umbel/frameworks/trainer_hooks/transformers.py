@@ -18,6 +18,7 @@ from umbel.frameworks.inferred.transformers.trainer_callbacks import own_callbac
 from umbel.sdk.batches import unwrapped
 from umbel.sdk.context import Context, call_of
 from umbel.sdk.loaders import length_of, may_be_ordered
+from umbel.sdk.seeding import mix_secret
 from umbel.sdk.step_counter import SAME_ROWS, StepCounter
 
 # accelerate shuffles by seed + epoch, so seeds that are close together would repeat each other's orders.
@@ -97,7 +98,7 @@ def attached(ctx: Context) -> Iterator[None]:
 def _shift_seeds(trainer: Any, ctx: Context) -> Iterator[None]:
     """Offsets the trainer's seeds inside this block, so that each round shuffles differently.
 
-    The offset is 0 in the first round of a job with seed 0, which therefore trains exactly like the original script.
+    The offset is 0 in the first round of a job with `seed: 0`, which therefore trains exactly like the original script.
     """
     shift = ctx.seed * JOB_STRIDE + trainers.rounds_before(ctx) * ROUND_STRIDE + call_of(ctx).counter.done * STEP_STRIDE
     fields = [(trainer.args, "seed"), (trainer.args, "data_seed"), (trainer.accelerator.dataloader_config, "data_seed")]
@@ -105,6 +106,7 @@ def _shift_seeds(trainer: Any, ctx: Context) -> Iterator[None]:
     for owner, name, seed in seeds:
         setattr(owner, name, (seed + shift) % 2**32)
     set_seed(trainer.args.seed)
+    mix_secret(call_of(ctx).secret)
     try:
         yield
     finally:

@@ -21,9 +21,8 @@ from umbel.common.contracts import failure_codes
 from umbel.frameworks.torch.dp_sgd.batches import indices_of
 from umbel.frameworks.torch.dp_sgd.clipped_gradients import Loss, compute_gradients
 from umbel.frameworks.torch.dp_sgd.repeatable import HALF_DTYPES, MEAN, RepeatableMode
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, seed_call
 from umbel.sdk.reported_metrics import Remark
-from umbel.sdk.seeding import seed_globals
 
 BATCHES = 3
 ROWS = 8
@@ -45,7 +44,7 @@ def compare_batch_and_example_losses(module: nn.Module, loss: Loss, loader: Any,
     remarks = []
 
     def reseed() -> None:
-        seed_globals(ctx.seed, ctx.round, ctx.silo)
+        seed_call(ctx)
 
     with contextlib.suppress(Exception), torch.enable_grad():  # a failure here could depend on the data
         trial = _Trial(module, loss, loader.collate_fn, mode, reseed)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import secrets
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -14,10 +13,8 @@ from numpy.typing import NDArray
 
 from umbel.privacy import randomness, torch_noise
 from umbel.sdk.context import Context
-from umbel.sdk.seeding import seed_each
+from umbel.sdk.seeding import new_secret, seed_globals
 from umbel.sdk.transforms import seed_transforms
-
-TWISTER = slice(3, 3 + 624)  # where the state of torch's CPU generator, as 64-bit words, has its Mersenne Twister
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,20 +40,11 @@ class RandomSource:
         """
         if not self.secret:
             return
-        seed_each(secrets.randbits(128), secrets.randbits(32), secrets.randbits(63))
-        seed_transforms(loader, secrets.randbits(128), round_=0, silo="", done={})
-        # NumPy and torch take only 32 bits from a number, which are few enough to try them all.
-        np.random.seed(_secret_words(4))
-        state = torch.get_rng_state()
-        state.numpy().view(np.uint64)[TWISTER] = _secret_words(TWISTER.stop - TWISTER.start)
-        torch.set_rng_state(state)
+        seed_globals(new_secret(), round_=0, silo="")
+        seed_transforms(loader, new_secret(), round_=0, silo="", done={})
 
 
 def _seeded_normal(
     generator: np.random.Generator, shape: Sequence[int], deviation: float, dtype: torch.dtype, device: torch.device
 ) -> torch.Tensor:
     return torch.from_numpy(generator.standard_normal(tuple(shape))).mul_(deviation).to(dtype).to(device)
-
-
-def _secret_words(count: int) -> NDArray[np.uint32]:
-    return np.frombuffer(secrets.token_bytes(4 * count), np.uint32)

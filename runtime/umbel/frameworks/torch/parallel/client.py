@@ -26,7 +26,7 @@ from umbel.sdk.api import Evaluation, Unsupported, Update
 from umbel.sdk.arrays import as_array
 from umbel.sdk.batches import Batches
 from umbel.sdk.call import Call
-from umbel.sdk.context import Context, call_of, changed
+from umbel.sdk.context import Context, call_of, changed, seed_call
 from umbel.sdk.gradient_additions import GradientAdditions
 from umbel.sdk.loaders import length_of
 from umbel.sdk.pooled import Pooled
@@ -114,7 +114,7 @@ class ParallelClient(TorchAdapter, LedClient):
     def follow(self, ctx: Context) -> None:
         while (request := self._connect(ctx).broadcast(source=0)) is not None:
             state = {name: as_array(tensor) for name, tensor in request["state"].items()}
-            call = Call(gradient_additions=GradientAdditions(*request["terms"]))
+            call = Call(gradient_additions=GradientAdditions(*request["terms"]), secret=int(request["secret"]))
             arguments = () if request["method"] == "num_examples" else (request["parameters"],)
             getattr(self, request["method"])(*arguments, changed(ctx, call, state=state, **request["context"]))
 
@@ -143,7 +143,7 @@ class ParallelClient(TorchAdapter, LedClient):
             self._check_examples(self._same_context(ctx), group)
             self._distribute(self._same_context(ctx), group)
             self._used_optimizers = WeakSet()
-        seed_globals(ctx.seed, ctx.round, ctx.silo)
+        seed_call(ctx)
         # Rank 0 decides when to stop. A rank that made one more step would wait for the others' gradients for ever.
         counter.is_time_up = lambda: bool(group.broadcast_int(is_time_up_here(), source=0))
         try:
@@ -241,6 +241,7 @@ def _describe_call(method: str, parameters: Mapping[str, Any], ctx: Context) -> 
     names = [None if arrays is None else dict.fromkeys(arrays) for arrays in (additions.anchor, additions.correction)]
     return {
         "method": method,
+        "secret": str(call_of(ctx).secret),
         "parameters": dict.fromkeys(parameters),
         "terms": [*names, additions.plain_rate],
         "state": {name: as_tensor(np.array(array)) for name, array in ctx.state.items()},
