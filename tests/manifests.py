@@ -7,7 +7,11 @@ from typing import Any
 
 
 def job_manifest(name: str, spec: dict[str, Any], **metadata: Any) -> dict[str, Any]:
-    """Returns the manifest unchecked, so that it may be invalid."""
+    """Returns the manifest unchecked, so that it may be invalid.
+
+    Its seed is 0, so that real silos give the same bits in every run. For a job without a seed, pass None.
+    """
+    spec = {name: value for name, value in ({"seed": 0} | spec).items() if (name, value) != ("seed", None)}
     return {
         "apiVersion": "umbel.dev/v1alpha1",
         "kind": "FederatedJob",

@@ -9,6 +9,7 @@ spec:
   app:
     client: client:app
     config: {epochs: 2, batchSize: 16, learningRate: 0.1}
+  seed: 0
   rounds:
     total: 10
     timeoutSeconds: 60

@@ -9,6 +9,7 @@ spec:
   strategy:
     name: feddyn:FedDyn
     parameters: {alpha: 0.01}
+  seed: 0
   rounds:
     total: 20
   metrics:

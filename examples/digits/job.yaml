@@ -8,6 +8,7 @@ spec:
   app:
     client: client:app
     config: {epochs: 2, batchSize: 16, learningRate: 0.1, hidden: 32}
+  seed: 0
   rounds:
     total: 30
     timeoutSeconds: 60

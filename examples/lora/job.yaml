@@ -15,6 +15,7 @@ spec:
       rounds: 4
       steps: 8
       freezeFirst: false  # true: train only the second factors, whose mean is then that of the products
+  seed: 0
   rounds:
     timeoutSeconds: 300
   evaluation: {initial: true}  # the pretrained model is the baseline

@@ -8,6 +8,7 @@ spec:
   app:
     client: client:app
     config: {epochs: 1, batchSize: 32}
+  seed: 0
   rounds:
     total: 10
     timeoutSeconds: 120

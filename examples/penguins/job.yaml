@@ -11,6 +11,7 @@ spec:
   data:
     features: [bill_length_mm, bill_depth_mm, flipper_length_mm, body_mass_g]
     classes: [Adelie, Chinstrap, Gentoo]
+  seed: 0
   rounds:
     total: 20
     timeoutSeconds: 60

@@ -10,6 +10,7 @@ spec:
     config: {epochs: 1}
   model:
     localParameters: ["head.*"]
+  seed: 0
   rounds:
     total: 20
     timeoutSeconds: 60

@@ -8,6 +8,7 @@ spec:
   app:
     client: client:app
     config: {epochs: 2, secondsPerStep: 0.005, slowSilo: silo-5, slowdown: 20}
+  seed: 0
   rounds:
     total: 8
     timeoutSeconds: 4

@@ -9,6 +9,7 @@ spec:
   app:
     client: client:app
     config: {alpha: 1, beta: 1, common: 0.8, epochs: 1, batchSize: 10, learningRate: 0.02}
+  seed: 0
   rounds:
     total: 100
   evaluation:

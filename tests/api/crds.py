@@ -45,7 +45,7 @@ def applied(api: Api) -> Api:
 def job(name: str = "digits", **fields: Any) -> dict[str, Any]:
     """Returns a valid job whose fields are set by path: ``rounds__quorum=3``."""
     silos = silo_entries((f"silo-{n}" for n in range(1, 6)), "d")
-    spec: dict[str, Any] = {"app": {"image": "a", "client": "a:b"}, "silos": silos}
+    spec: dict[str, Any] = {"app": {"image": "a", "client": "a:b"}, "seed": None, "silos": silos}
     for path, value in fields.items():
         put(spec, tuple(path.split("__")), value)
     return job_manifest(name, spec)

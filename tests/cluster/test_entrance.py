@@ -153,6 +153,7 @@ def manifest(job: str) -> Object:
     transport, rate = JOBS[job]
     spec = {
         "app": {"image": images.reference(WALLED), "client": "held:app", "config": {"learningRate": rate}},
+        "seed": 0,
         "rounds": {"total": 4, "timeoutSeconds": 900},
         "privacy": {"secureAggregation": "Everyone"},
         "server": {"transports": [transport], "checkpoint": {"size": "100Mi"}},

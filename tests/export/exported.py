@@ -18,7 +18,7 @@ def write_job(folder: Path, code: str, **spec: Any) -> Path:
     folder.mkdir(exist_ok=True)
     (folder / "trained.py").write_text(code)
     app = {"client": "trained:app"} if "\napp = " in code else {"script": "trained.py"}
-    job = umbel.Job(**{**app, "silos": ["uppsala"], "privacy": SMALL, "rounds": 2, **spec})
+    job = umbel.Job(**{**app, "silos": ["uppsala"], "privacy": SMALL, "rounds": 2, "seed": 0, **spec})
     (folder / "job.yaml").write_text(job.yaml())
     return folder
 

@@ -52,7 +52,7 @@ def run_job(folder: Path, ranks: int = 1, **spec: Any) -> Path:
     for name in ("train.py", "private_client.py"):
         (folder / name).write_bytes((HERE / name).read_bytes())
     rounds = {"total": 4, "timeoutSeconds": 600}
-    job = umbel.Job(**{"silos": ["silo-1"], "privacy": ONE_SILO, "rounds": rounds, **spec})
+    job = umbel.Job(**{"silos": ["silo-1"], "privacy": ONE_SILO, "rounds": rounds, "seed": 0, **spec})
     (folder / "job.yaml").write_text(job.yaml())
     command("run", folder / "job.yaml", f"--ranks={ranks}", "--out", folder / "run")
     return folder / "run"

@@ -158,6 +158,7 @@ def test_the_torch_template_is_swept_and_continued_in_every_kind_of_silo(hub: Hu
     manifest = yaml.safe_load((job / "job.yaml").read_text())
     spec = manifest["spec"]
     spec["app"]["config"]["epochs"] = 2
+    spec["seed"] = 0
     spec["silos"] = [{"name": silo, "dataset": dataset} for silo, dataset in MIXED.items()]
     spec["privacy"] = {"secureAggregation": "Everyone"}
     (job / "job.yaml").write_text(yaml.safe_dump(manifest))

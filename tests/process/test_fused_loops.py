@@ -42,6 +42,7 @@ kind: FederatedJob
 metadata: {name: large}
 spec:
   app: {client: "client:app"}
+  seed: 0
   rounds: {total: 2}
   strategy: {name: DiLoCo}
   compression: {updates: Int4, model: Int4}

@@ -47,7 +47,7 @@ app = Client()
 def write_job(folder: Path, **sections: Any) -> Path:
     (folder / "client.py").write_text(CLIENT)
     silos = [{"name": name, "dataset": "d", "config": {"ward": f"ward-of-{name}"}} for name in SILOS]
-    spec = {"app": {"client": "client:app"}, "silos": silos, "rounds": {"total": 2}, **sections}
+    spec = {"app": {"client": "client:app"}, "silos": silos, "seed": 0, "rounds": {"total": 2}, **sections}
     manifest = {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "j"}, "spec": spec}
     (folder / "job.yaml").write_text(json.dumps(manifest))
     return folder / "job.yaml"

@@ -52,6 +52,7 @@ def job(folder: Path, config: dict[str, str], silos: int = 3, **spec: object) ->
     config = {"trace": str(folder / "trace"), "broken": "", "no test data": "", **config}
     spec |= {
         "app": {"client": "client:app", "config": config},
+        "seed": 0,
         "model": {"localParameters": ["own"]},
         "silos": [{"name": f"silo-{n}", "dataset": "d"} for n in range(1, silos + 1)],
         "rounds": {"total": 1, "quorum": 3},

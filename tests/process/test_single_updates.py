@@ -47,6 +47,7 @@ def test_a_hostile_silo_does_not_spoil_the_model(tmp_path: Path, strategy: dict[
         "app": {"client": "client:app"},
         "strategy": strategy,
         "privacy": {"allowIndividualRelease": True},
+        "seed": 0,
         "rounds": {"total": 2},
         "silos": [{"name": name, "dataset": "d"} for name in ("a", "b", "c", "d", "hostile")],
     }

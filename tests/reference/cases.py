@@ -205,6 +205,7 @@ class Case:
         config = {name: getattr(self, name) for name in ("dtype", "buffers", "private", "gradients", "metric")}
         spec: dict[str, Any] = {
             "app": {"client": "quadratic:app", "config": config},
+            "seed": 0,
             "strategy": {"name": self.algorithm, "parameters": self.parameters},
             "rounds": {"total": self.total, "mode": self.mode, "updates": self.updates, "quorum": min(4, self.updates)},
             "compression": {"updates": self.codec, "model": self.model_codec},

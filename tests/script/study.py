@@ -51,7 +51,7 @@ class Study:
 
     def manifest(self, script: str, *args: str, **spec: Any) -> Path:
         code = {"client": script} if ":" in script else {"script": script, "args": args, "sample": "sample"}
-        job = umbel.Job(**code, **{"silos": list(self.data), "privacy": SMALL, "preflight": False, **spec})
+        job = umbel.Job(**code, **{"silos": list(self.data), "privacy": SMALL, "preflight": False, "seed": 0, **spec})
         (path := self.folder / "job.yaml").write_text(job.yaml())
         return path
 

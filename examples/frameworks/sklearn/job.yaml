@@ -8,6 +8,7 @@ spec:
   app:
     client: client:app
     config: {epochs: 2}
+  seed: 0
   rounds:
     total: 5
     timeoutSeconds: 120

@@ -9,6 +9,7 @@ spec:
     script: train.py
     args: [--part, "{part}", --of, "3"]
     config: {part: 1}
+  seed: 0
   rounds:
     timeoutSeconds: 120
   metrics:

@@ -23,6 +23,7 @@ kind: FederatedJob
 metadata: {name: ranks}
 spec:
   app: {client: "parallel_script:app"}
+  seed: 0
   strategy: {name: SCAFFOLD, parameters: {clientLearningRate: 0.02}}
   model: {localParameters: ["head.*"]}
   rounds: {total: 3, quorum: 2}
