@@ -63,8 +63,9 @@ WORDS = {
     NAMESPACE_NOT_ALLOWED: "the silo's policy does not allow jobs from this namespace",
     JOB_NOT_ALLOWED: "the silo's policy does not allow a job with this name",
     SERVER_NOT_ALLOWED: "the silo's policy does not allow the server's address or port (spec.server.expose)",
-    UNKNOWN_DATASET: "the silo has no dataset with this name",
-    DATASET_NOT_ALLOWED: "the silo's policy does not allow this job to access this dataset",
+    UNKNOWN_DATASET: "the silo has no dataset with this name (see datasets in its site file)",
+    DATASET_NOT_ALLOWED: "the silo's policy does not allow this job to access this dataset"
+    " (see the dataset's namespaces and jobs in its site file)",
     OVER_CEILING: "the job requests more resources than the silo allows per client",
     SINGLE_TASK_ONLY: f"the silo runs a client as one pod; request one node, and at most {MAX_POD_TASKS} tasks",
     TOO_LONG: "the job may run longer than the silo's policy allows (spec.activeDeadlineSeconds)",
@@ -219,9 +220,17 @@ def _check_server(client: FederatedClient, site: SiteFile) -> Decision | None:
 def _check_dataset(client: FederatedClient, site: SiteFile) -> Decision | None:
     dataset = site.datasets.get(client.dataset)
     if dataset is None:
-        return Decision(UNKNOWN_DATASET, client.dataset)
-    if not _may_use(client.job, dataset):
-        return Decision(DATASET_NOT_ALLOWED, f"{client.dataset} is not for {client.job.namespace}/{client.job.name}")
+        return Decision(UNKNOWN_DATASET, f"to offer it, add datasets.{client.dataset} to the site file")
+    job = client.job
+    given = {"namespaces": (job.namespace, dataset.namespaces), "jobs": (job.name, dataset.jobs)}
+    lacking = [
+        f"{name} to datasets.{client.dataset}.{setting}"
+        for setting, (name, patterns) in given.items()
+        if not _matches(name, patterns)
+    ]
+    if lacking:
+        fault = f"{client.dataset} is not for {job.namespace}/{job.name}"
+        return Decision(DATASET_NOT_ALLOWED, f"{fault}; to allow it, add {' and '.join(lacking)}")
     return None
 
 

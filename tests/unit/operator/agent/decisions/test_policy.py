@@ -79,6 +79,18 @@ def test_datasets(dataset: dict[str, Any], expected: str) -> None:
     assert reason(site={"datasets": {"named": dataset}}) == expected
 
 
+@pytest.mark.parametrize(
+    ("datasets", "remedy"),
+    [
+        ({"other": {}}, "add datasets.named to the site file"),
+        ({"named": {"jobs": ["ct"]}}, "add digits to datasets.named.jobs"),
+        ({"named": {"namespaces": ["team"], "jobs": ["digits"]}}, "add default to datasets.named.namespaces"),
+    ],
+)
+def test_a_refused_dataset_names_the_setting_that_would_allow_it(datasets: dict[str, Any], remedy: str) -> None:
+    assert decide(client(), site_file(datasets=datasets), {}).detail.endswith(remedy)
+
+
 def test_an_unknown_dataset() -> None:
     assert reason(dataset="elsewhere") == "UnknownDataset"
 
