@@ -2149,7 +2149,7 @@ spec:
                           of spec.metrics that sets `better`.'
                         type: string
                         maxLength: 63
-                        pattern: ^[A-Za-z][A-Za-z0-9_./-]*$
+                        pattern: ^[A-Za-z][A-Za-z0-9_./@-]*$
                   output:
                     description: Where the final model is written.
                     type: object
@@ -2997,7 +2997,7 @@ spec:
                         description: '`loss` or a name of spec.metrics.'
                         type: string
                         maxLength: 63
-                        pattern: ^[A-Za-z][A-Za-z0-9_./-]*$
+                        pattern: ^[A-Za-z][A-Za-z0-9_./@-]*$
                       atLeast:
                         description: Ends the job when the metric has reached this value.
                         type: number
@@ -3113,7 +3113,7 @@ spec:
                       description: Name of the metric, as the client reports it.
                       type: string
                       maxLength: 63
-                      pattern: ^[A-Za-z][A-Za-z0-9_./-]*$
+                      pattern: ^[A-Za-z][A-Za-z0-9_./@-]*$
                     min:
                       description: Smaller values are replaced by this one.
                       type: number

@@ -29,7 +29,7 @@ SUBDOMAIN = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$"
 LABEL_VALUE = r"^[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$"
 LABEL_KEY = r"^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$"
 BALANCER = r"^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?$"
-METRIC = r"^[A-Za-z][A-Za-z0-9_./-]*$"
+METRIC = r"^[A-Za-z][A-Za-z0-9_./@-]*$"
 QUANTITY = r"^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][-+]?[0-9]+)?$"
 IMAGE = r"^[A-Za-z0-9][A-Za-z0-9._/:-]*(@sha256:[0-9a-f]{64})?$"
 URI = r"^[^\x00-\x20\x7f]*$"
@@ -58,7 +58,7 @@ PATTERN_WORDS = {
     SCRIPT: ("is not a Python file in the job's folder", "use a value like train.py or src/train.py"),
     INSIDE: ("is not a path in the job's folder", "use a value like sample or sample/rows.csv"),
     ARGUMENT: ("has a '$' or a control character", "write the argument without it"),
-    METRIC: ("is not a valid metric name", "use letters, digits, '_', '-', '.' and '/', beginning with a letter"),
+    METRIC: ("is not a valid metric name", "use letters, digits, '_', '-', '.', '/' and '@', beginning with a letter"),
     QUANTITY: ("is not a valid quantity", "use a value like 500m, 2 or 10Gi"),
     IMAGE: ("is not a valid image reference", "use a value like registry.example.org/team/app@sha256:<64 hex digits>"),
     URI: ("is not a valid URI", "use a value without spaces, like s3://bucket/model.safetensors"),
