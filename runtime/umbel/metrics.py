@@ -31,6 +31,7 @@ __all__ = [
     "iou",
     "iou_by_case",
     "mean",
+    "perplexity",
     "precision",
     "r2",
     "recall",
@@ -106,6 +107,21 @@ def mean(values: Any, counts: Any = 1) -> float:
         2.0
     """
     return metric_counts.mean(values, counts)
+
+
+def perplexity(losses: Any, counts: Any = 1) -> float:
+    """Returns a language model's perplexity: the exponential of the mean loss over all silos' tokens.
+
+    Args:
+        losses: The cross-entropy of each token, with the natural logarithm. NaNs are left out.
+        counts: If a loss is the mean of a text or a batch, its number of label tokens. Give one integer, or one for
+            each loss.
+
+    Example:
+        >>> round(umbel.metrics.perplexity(np.log([2.0, 16.0]), counts=[2, 1]), 6)  # the cube root of 2 × 2 × 16
+        4.0
+    """
+    return metric_counts.perplexity(losses, counts)
 
 
 def precision(labels: Any, predictions: Any, label: Label = None, *, multilabel: bool = False) -> float:

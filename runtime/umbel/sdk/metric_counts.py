@@ -129,10 +129,10 @@ def _count_keys(kind: str, keys: NDArray[np.int64]) -> Pooled:
     return Pooled.of(kind, dict(zip(distinct.tolist(), counts.tolist(), strict=True)))
 
 
-def mean(values: Any, counts: Any) -> Pooled:
-    numbers, sizes = (as_numbers("mean", given).astype(np.float64) for given in (values, counts))
+def mean(values: Any, counts: Any, function: str = "mean") -> Pooled:
+    numbers, sizes = (as_numbers(function, given).astype(np.float64) for given in (values, counts))
     if sizes.shape not in ((), numbers.shape) or not np.isfinite(sizes).all() or (sizes < 0).any() or (sizes % 1).any():
-        raise input_error("mean", "counts must be a non-negative integer, or one such integer per value")
+        raise input_error(function, "counts must be a non-negative integer, or one such integer per value")
     are_single = (sizes == 1).all()
     numbers = np.atleast_1d(numbers)
     sizes = np.where(np.isnan(numbers), 0, sizes)
@@ -143,10 +143,17 @@ def mean(values: Any, counts: Any) -> Pooled:
         total = numbers[finite] @ sizes[finite]
         deviations = float(np.square(numbers[finite] - total / sizes.sum()).sum()) if are_single else None
     if not np.isfinite(total):
-        raise input_error("mean", "the sum of the values is too large for a float; scale them down")
+        raise input_error(function, "the sum of the values is too large for a float; scale them down")
     cells = (sizes.sum(), total, sizes[numbers == np.inf].sum(), sizes[numbers == -np.inf].sum())
     metric = Pooled.of(MEAN, dict(enumerate(map(float, cells))), deviations=deviations)
     metric.rows = int(sizes.reshape(len(sizes), -1).any(axis=1).sum())
+    return metric
+
+
+def perplexity(losses: Any, counts: Any) -> Pooled:
+    loss = mean(losses, counts, "perplexity")
+    metric = Pooled.of("perplexity", loss.cells) if loss.cells else Pooled.empty("perplexity")
+    metric.rows = loss.rows
     return metric
 
 

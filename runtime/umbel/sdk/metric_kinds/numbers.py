@@ -85,6 +85,20 @@ class Mean(FourNumbers):
         return {"interval": interval} if has_width and all(map(math.isfinite, interval)) else {}
 
 
+class Perplexity(Mean):
+    """The exponential of the tokens' mean loss. Its cells are those of that mean."""
+
+    pattern = "perplexity"
+    has_squares = False
+    allows_noise = False
+
+    def value(self, sums: Sums) -> float:
+        try:
+            return math.exp(super().value(sums))
+        except OverflowError:
+            return math.inf
+
+
 class SquaredErrors(FourNumbers):
     """The base of RMSE and R².
 

@@ -8,11 +8,12 @@ import re
 from umbel.sdk.metric_kinds.base import MetricKind
 from umbel.sdk.metric_kinds.curves import BinaryCurve, MultiLabelCurve, OneVsRest
 from umbel.sdk.metric_kinds.layouts import MaskedLayout
-from umbel.sdk.metric_kinds.numbers import R2, Concordance, ConcordanceDifference, Mean, Rmse, StratifiedAuc
+from umbel.sdk.metric_kinds.numbers import R2, Concordance, ConcordanceDifference, Mean, Perplexity, Rmse, StratifiedAuc
 from umbel.sdk.metric_kinds.ratios import ClassRatio, MultiLabelRatio
 
 KINDS: tuple[type[MetricKind], ...] = (
     Mean,
+    Perplexity,
     Rmse,
     R2,
     Concordance,
