@@ -8,6 +8,7 @@ keras, sklearn, torch    a model of that framework; using one of these modules i
 estimator_code    generates the code that reconstructs an estimator
 transformers, peft, own_format    the torch modules that have `save_pretrained`
 state_dict    any other torch module
+merging    folds adapters into their base
 adapter_base    locates an adapter's base model
 reloading  reloads an exported folder as a user would, and compares the models
 classes    where the model's classes are defined

@@ -1,4 +1,4 @@
-"""Saves an adapter of peft so that it loads as the trained model, or folds it into its base.
+"""Saves an adapter of peft so that it loads as the trained model.
 
 peft saves what was trained. A frozen weight that the base's own files lack, such as a new pooler or the embedding of an
 added token, would be random after loading. So such weights are added to the adapter's file, from which peft loads them.
@@ -6,14 +6,13 @@ added token, would be random after loading. So such weights are added to the ada
 
 from __future__ import annotations
 
-from collections import Counter
+import json
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 import peft
 import torch
-from peft.tuners.tuners_utils import BaseTunerLayer
 from safetensors.torch import load_file
 from transformers import PreTrainedModel
 
@@ -73,6 +72,8 @@ def save_adapter(request: ExportRequest, model: Any, processor: Any) -> SavedMod
         # Of a prompt encoder, peft saves only the output.
         ignored = {*model.peft_config, "prompt_encoder"} - {adapter}
         missing = find_differing(model, call.load(folder), ignored)
+        if any(type(tensor).__module__.startswith("bitsandbytes") for tensor in missing.values()):
+            raise LoadsOtherModel("its base model is quantized to other values")
         if missing:
             _add_tensors(missing, folder)
             check_equal(model, call.load(folder), ignored)
@@ -142,11 +143,24 @@ def _choose_call(model: Any, base: Any, adapter: str, location: str) -> LoadingC
     if "id2label" in options:
         options["label2id"] = base.config.label2id
     options["dtype"] = name_widest_dtype(weight for weight in base.parameters() if not weight.requires_grad)
+    if getattr(base, "is_quantized", False) and not hasattr(stored, "quantization_config"):
+        options |= _describe_quantization(base)
     if type(base).__module__.startswith("transformers_modules."):  # the job's code has trusted it already
         options["trust_remote_code"] = True
     if adapter != "default":
         options["adapter_name"] = adapter
     return LoadingCall(type(model) if model is base else LOADERS.get(settings.task_type, peft.AutoPeftModel), options)
+
+
+def _describe_quantization(base: Any) -> dict[str, Any]:
+    """Returns the arguments that quantize the base as in the training, for whose values the adapter has learned."""
+    settings = base.config.quantization_config.to_dict()
+    public = {key: value for key, value in settings.items() if not key.startswith("_")}
+    # The weights were quantized from the type in which they were loaded. The others may have been widened since.
+    return {
+        "quantization_config": json.loads(json.dumps(public)),
+        "dtype": str(base.config.dtype).removeprefix("torch."),
+    }
 
 
 def _find_changed_settings(current: Mapping[str, Any], stored: Mapping[str, Any]) -> dict[str, Any]:
@@ -160,46 +174,3 @@ def _find_changed_settings(current: Mapping[str, Any], stored: Mapping[str, Any]
         elif inner := _find_changed_settings(value, stored[key] or {}):
             changed[key] = inner
     return changed
-
-
-# ---- merging
-
-
-def merge_adapters(module: torch.nn.Module) -> torch.nn.Module:
-    """Returns the module with the active adapters folded into its weights. Raises ExportError."""
-    _untie_adapted_weights(module)
-    return _merge(module)
-
-
-def _merge(module: Any) -> torch.nn.Module:
-    merged: torch.nn.Module = module
-    if isinstance(module, peft.PeftModel) and module.active_peft_config.is_prompt_learning:
-        raise ExportError("--merge: a learned prompt cannot be merged into the weights; remove the option")
-    if isinstance(module, peft.PeftModel | peft.PeftMixedModel):
-        merged = module.merge_and_unload()
-    # peft has no such call for layers that `add_adapter` has put into a model, so they are merged one by one.
-    elif hasattr(module, "unload_and_optionally_merge_module"):
-        merged = module.unload_and_optionally_merge_module(merge=True, safe_merge=False, adapter_names=None)
-    elif isinstance(module, BaseTunerLayer):
-        module.merge()
-        merged = module.get_base_layer()
-    else:
-        for name, child in list(module.named_children()):
-            module.add_module(name, _merge(child))
-        if has_adapter_format(module):
-            module.delete_adapter(list(module.peft_config))
-    return merged
-
-
-def _untie_adapted_weights(module: torch.nn.Module) -> None:
-    """Gives each adapted layer its own copy of the weights that it shares with other layers.
-
-    An adapter changes one layer, but merging it would also change every layer that is tied to that layer.
-    """
-    uses = Counter(weight for layer in module.modules() for weight in layer.parameters(recurse=False))
-    for layer in module.modules():
-        if isinstance(layer, BaseTunerLayer):
-            adapted = layer.get_base_layer()
-            for name, weight in list(adapted.named_parameters(recurse=False)):
-                if uses[weight] > 1:
-                    setattr(adapted, name, torch.nn.Parameter(weight.detach().clone(), requires_grad=False))

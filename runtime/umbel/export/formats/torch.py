@@ -31,10 +31,10 @@ def export_module(request: ExportRequest, module: torch.nn.Module, processor: An
 
 def _save(request: ExportRequest, module: torch.nn.Module, processor: Any) -> SavedModel:
     if any(hasattr(part, "peft_config") for part in module.modules()):
-        from umbel.export.formats import peft
+        from umbel.export.formats import merging, peft
 
         if request.merge:
-            module = peft.merge_adapters(module)
+            module = merging.merge_adapters(module)
         elif peft.has_adapter_format(module) and not request.state_dict:
             return peft.save_adapter(request, module, processor)
     else:
