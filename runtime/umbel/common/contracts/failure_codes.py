@@ -95,6 +95,17 @@ METRIC_LOGGED_TOO_LATE: Final = _define(
     "a Keras callback sets one of the job's metrics after they were pooled, so it is each silo's own value",
     "compute it with umbel.keras.ComputeMetrics",
 )
+METRIC_NEVER_REPORTED: Final = _define(
+    "MetricNeverReported",
+    "the script has ended, and its trainer has never measured one of the metrics in spec.metrics",
+    "add it to the validation's metrics as val_NAME (eval_NAME with Hugging Face), or remove it from spec.metrics",
+)
+STOPPED_BY_OWN_METRICS: Final = _define(
+    "StoppedByOwnMetrics",
+    "a Hugging Face callback has stopped the training while one of the job's metrics was missing, so it has seen only "
+    "the silo's own values",
+    "list the callback that adds a metric first, and name a metric from after the training test_NAME",
+)
 
 # ---- tables
 
@@ -171,6 +182,12 @@ MONITORED_WITHHELD: Final = _define(
     "MonitoredMetricWithheld",
     "the trainer monitors a metric that the job has withheld, so it would stop, schedule or choose by NaN",
     "monitor a metric whose held-out examples reach spec.privacy.minCohort and minExamples",
+)
+REFERENCE_MODEL_DIFFERS: Final = _define(
+    "ReferenceModelDiffers",
+    "the trainer compares with a reference model, as in DPO, but the job starts from other weights than that model",
+    "remove spec.model.initial, and load the folder of `umbel export` in the script, an adapter with "
+    "AutoPeftModelForCausalLM.from_pretrained(FOLDER, is_trainable=True)",
 )
 
 # ---- the length of a script

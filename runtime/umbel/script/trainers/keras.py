@@ -352,6 +352,9 @@ class KerasRounds(keras.callbacks.Callback):  # type: ignore[misc]
         self._run.begin_round(math.ceil((self.params["steps"] or 0) / self.model.steps_per_execution), save)
 
     def on_train_batch_end(self, batch: int, logs: Any = None) -> None:
+        if logs and "loss" in logs:  # the mean of the epoch so far
+            self._run.training_loss.clear()
+            self._run.training_loss.add(logs["loss"])
         if self._run.step():
             # This leaves the epoch. `on_test_begin` takes it back before it can end `fit` too.
             self.model.stop_training = True

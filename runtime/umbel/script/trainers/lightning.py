@@ -286,6 +286,10 @@ class LightningRounds(LightningValidations):
             trainer.validating = True
             trainer.fit_loop.epoch_loop.val_loop.run()
 
+    def on_train_batch_end(self, trainer: Any, module: Any, outputs: Any, batch: Any, index: int) -> None:
+        if isinstance(outputs, dict) and outputs.get("loss") is not None:
+            self._run.training_loss.add(outputs["loss"], trainer.accumulate_grad_batches)
+
     def on_validation_start(self, trainer: Any, module: Any) -> None:
         self._run.end_round()
 
@@ -311,6 +315,7 @@ class LightningEpochs(LightningRounds):
         self._run.begin_round(0 if math.isinf(steps) else steps, partial(_save, trainer))
 
     def on_train_batch_end(self, trainer: Any, module: Any, outputs: Any, batch: Any, index: int) -> None:
+        super().on_train_batch_end(trainer, module, outputs, batch, index)
         is_last = trainer.is_last_batch or index + 1 == trainer.num_training_batches
         optimizer_has_stepped = is_last or (index + 1) % trainer.accumulate_grad_batches == 0
         if optimizer_has_stepped and self._run.step() and not is_last:
@@ -399,6 +404,7 @@ class LightningIntervals(LightningRounds):
         self._run.begin_round(0, partial(_save, trainer))
 
     def on_train_batch_end(self, trainer: Any, module: Any, outputs: Any, batch: Any, index: int) -> None:
+        super().on_train_batch_end(trainer, module, outputs, batch, index)
         # With check_val_every_n_epoch=None, Lightning counts the interval across epochs.
         position = trainer.fit_loop.total_batch_idx if trainer.check_val_every_n_epoch is None else index
         self._interval_has_ended = (position + 1) % trainer.val_check_interval == 0

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import pickle
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
-from umbel.common.contracts.failure_codes import METRIC_LOGGED_TOO_LATE, METRIC_NOT_A_NUMBER
+from umbel.common.contracts.failure_codes import METRIC_LOGGED_TOO_LATE, METRIC_NEVER_REPORTED, METRIC_NOT_A_NUMBER
 from umbel.frameworks.common.pooled_logs import add_up_pooled
 from umbel.script.client_link import ClientLink
 from umbel.script.errors import ScriptError
+from umbel.script.reported_values import TEST_PREFIXES
 from umbel.sdk.metric_kinds.registry import get_kind
 from umbel.sdk.pooled import Pooled
-from umbel.sdk.reported_metrics import NotANumber, Remark, as_float
+from umbel.sdk.reported_metrics import NotANumber, Remark, as_float, with_declared_names
 
 PREFIXES = ("val_", "val/", "eval_")
 NO_METRICS = "the validation has none of the job's metrics; log val_loss, or val_NAME for a NAME in spec.metrics"
@@ -31,10 +32,19 @@ def _count_examples(metric: float) -> int:
 
 
 class LoggedMetrics:
-    """Translates a trainer's keys, such as "val_loss", into the job's names, such as "loss"."""
+    """Translates a trainer's keys, such as "val_loss", into the job's names, such as "loss".
+
+    Attributes:
+        seen: The names of the metrics that this process has measured.
+    """
 
     def __init__(self, client: ClientLink) -> None:
+        self.seen: set[str] = set()
         self._client = client
+
+    @property
+    def declared(self) -> Collection[str]:
+        return self._client.task.metrics
 
     def find_names(self, keys: Iterable[str]) -> dict[str, str]:
         """Returns the job's name for each key that has one."""
@@ -49,6 +59,7 @@ class LoggedMetrics:
         """Returns `find_names` of the keys whose value is one number, and reports the others."""
         names = {}
         for key, name in self.find_names(logged).items():
+            self.seen.add(name)
             try:
                 as_float(logged[key])
                 names[key] = name
@@ -56,6 +67,20 @@ class LoggedMetrics:
                 code = None if logged[key] is None else METRIC_NOT_A_NUMBER
                 self._client.send(Remark(f"{key} dropped", f"{key} {error}, so it is not sent", code, of_data=True))
         return names
+
+    def find_awaited(self, keys: Iterable[str]) -> set[str]:
+        """Returns the job's metrics that a validation with these keys lacks. A test set's come after the training."""
+        lacking = {*self.declared} - {"loss", *self.find_names(keys).values()}
+        return {name for name in lacking if not name.startswith(TEST_PREFIXES)}
+
+    def note_reported(self, metrics: Mapping[str, Any]) -> None:
+        self.seen |= {*metrics, *with_declared_names(metrics, self.declared, "evaluate")}
+
+    def refuse_missing(self) -> None:
+        """Fails the job for its metrics that the script has never measured. Call it at the script's end."""
+        missing = ", ".join(sorted({*self.declared} - {"loss", *self.seen, *self._client.task.published}))
+        if missing:
+            self._client.send(Remark(f"{missing} missing", missing, METRIC_NEVER_REPORTED, of_data=True))
 
     def refuse_late(self, key: str) -> None:
         """Fails the job for one of its metrics that was logged after the validation was sent."""
@@ -84,6 +109,10 @@ class LoggedMetrics:
         if any(values.keys() != by_rank[0].keys() for values in by_rank):
             raise ScriptError("the ranks log different metrics; log the job's metrics on every rank")
         return {key: sum(values[key] for values in by_rank) / len(by_rank) for key in by_rank[0]}
+
+    def gather(self, values: list[Any]) -> list[Any]:
+        """Returns the values of all ranks in one list."""
+        return [value for of_rank in self._client.gather(values) for value in of_rank]
 
     def gather_pooled(self, parts: dict[str, list[float]], rank_examples: int) -> dict[str, list[float]]:
         """Returns the results of `umbel.metrics` that all ranks have logged, by key.

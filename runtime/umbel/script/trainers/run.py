@@ -44,13 +44,14 @@ from umbel.script.checkpoint import KeptObjects, LoopPosition, new_folder, writi
 from umbel.script.client_link import ClientLink
 from umbel.script.ending import EndingRun, FinalWeights
 from umbel.script.errors import ScriptError
-from umbel.script.messages import Checkpoint, Nothing, Trained
+from umbel.script.messages import MODEL, Checkpoint, Nothing, Trained
 from umbel.script.run import Epoch, ScriptRound, Stage, Work
 from umbel.script.trainers.best_weights import BestWeights
 from umbel.script.trainers.examples import count_silo_examples
 from umbel.script.trainers.final_validation import FinalValidation
 from umbel.script.trainers.logged_metrics import NO_METRICS, LoggedMetrics
-from umbel.script.weights import Weights
+from umbel.script.trainers.training_loss import TrainingLoss
+from umbel.script.weights import Named, Weights
 from umbel.sdk.api import WrongResult
 
 TRAINER = "trainer"  # the trainer's own checkpoint, in ours
@@ -114,6 +115,7 @@ class TrainerRun(EndingRun):
         self.monitored: Sequence[str] = ()
         self.best = BestWeights()
         self.metrics = LoggedMetrics(client)
+        self.training_loss = TrainingLoss()
         self.final_validation = FinalValidation(self, client)
         self._declared_counts = {"examples": examples, "held_out": held_out}
         self._keep = list(keep)
@@ -192,7 +194,11 @@ class TrainerRun(EndingRun):
     def count_examples(self, which: str, data: Any) -> int:
         """Returns the argument of `attach` that ``which`` names, "examples" or "held_out". If the script has left it
         out, returns the whole silo's number of examples in a dataset or a DataLoader, or raises ScriptError."""
-        count = self._declared_counts[which] or count_silo_examples(data, self._client.ranks)
+        return self.choose_count(which, count_silo_examples(data, self._client.ranks))
+
+    def choose_count(self, which: str, counted: int | None) -> int:
+        """Like `count_examples`, with a number that the trainer's module has counted, or None."""
+        count = self._declared_counts[which] or counted
         if count is not None:
             return count
         kind = "training" if which == "examples" else "held-out"
@@ -210,10 +216,17 @@ class TrainerRun(EndingRun):
         self.monitored = list(monitored)
         self.metrics.check_monitored(self.monitored)
 
+    def fetch_initial_model(self) -> Named:
+        """Yields the tensors of the job's initial model, if the training is about to begin with it. Read them all."""
+        task = self._client.task
+        is_initial = (task.kind, task.round) in (("train", 1), ("evaluate", 0)) and not self._restart
+        return self._client.fetch(MODEL) if is_initial else ()
+
     # ---- a round
 
     def begin_round(self, planned: int, save: Callable[[Path], object] = lambda path: None) -> None:
         """Opens a round of ``planned`` steps, or 0 if unknown. ``save`` writes the trainer's checkpoint."""
+        self.training_loss.clear()
         if self.resumed:
             self._resume_round(planned)
         elif self._holds_last_evaluation():
@@ -300,7 +313,7 @@ class TrainerRun(EndingRun):
         """Exchanges the weights, unless that has been done."""
         if self._round:
             self._epoch = Epoch.EXCHANGED
-            self._end_round(self._round, {})
+            self._end_round(self._round, self.training_loss.to_metrics(self._client))
             self.has_exchanged = True
             self.best.note_model(self._model.loaded_digest, self._loaded_round)
             if self.without_validation and self._client.task.kind == "evaluate":
@@ -369,6 +382,7 @@ class TrainerRun(EndingRun):
 
         A trainer has other validations too, such as a sanity check.
         """
+        self.metrics.note_reported(metrics)
         if self._closed_before_restart and self._stage is Stage.IN_LOOP:
             # The trainer only repeats its last round. The open evaluation is for the code after the training.
             return self._get_published(metrics)
@@ -427,6 +441,7 @@ class TrainerRun(EndingRun):
             self._model.load()  # in place of whatever the script has loaded
         else:
             self.final_validation.send_held_back()
+            self.metrics.note_reported(metrics)
             self._run_closing_round(self._check_metrics("exchange", metrics))
         return True
 
@@ -445,6 +460,9 @@ class TrainerRun(EndingRun):
 
     def end(self) -> None:
         self.final_validation.send_held_back()
+        # A process that has made only a part of the training may have had no validation.
+        if not self.is_test_silo and (self.metrics.seen or not (self._restart or self.was_cut_short)):
+            self.metrics.refuse_missing()
         super().end()
 
     # ---- the calls of a script's own loop, which are mistakes here

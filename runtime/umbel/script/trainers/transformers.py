@@ -24,6 +24,8 @@ from umbel.frameworks.common.model_builder import processor_of
 from umbel.script.errors import ScriptError
 from umbel.script.torch_weights import TorchWeights
 from umbel.script.trainers.run import UNEQUAL_ROUNDS, TrainerRun
+from umbel.script.trainers.transformers_evaluation import TrainerEvaluation
+from umbel.script.trainers.trl_recipes import check_reference, count_rows, prepare_quantized
 from umbel.sdk.api import WrongResult
 from umbel.sdk.loaders import length_of
 
@@ -47,10 +49,11 @@ def run_training(
             "the Trainer uses FSDP or DeepSpeed, but `attach` supports only DDP; use `federate` with `parallel`"
         )
     run.check_ranks(trainer.args.world_size, "do not change torchrun's environment variables")
-    if isinstance(trainer.eval_dataset, dict):
-        raise ScriptError("eval_dataset is a dict, but a silo reports one validation; pass one dataset to the Trainer")
+    prepare_quantized(trainer.model)
+    evaluation = TrainerEvaluation(trainer, run.metrics)
+    evaluation.install()
     if run.is_test_silo:
-        return _evaluate_each_model(run, trainer)
+        return _evaluate_each_model(run, trainer, evaluation)
     earlier_best = None
     if run.resumed:
         resume_from_checkpoint = str(next(run.resumed.glob("checkpoint-*")))  # TRL writes a model card beside it
@@ -61,16 +64,38 @@ def run_training(
     trainer.callback_handler.callbacks.insert(0, first)
     last = TransformersExchange(run, first)
     trainer.add_callback(last)
+    evaluation.pool = first.pool_evaluation
+    _watch_training_step(run, trainer)
     try:
         output = train(resume_from_checkpoint, *args, **kwargs)
     finally:
         trainer.remove_callback(first)
         trainer.remove_callback(last)
-    _watch_evaluate(run, trainer)
+        evaluation.pool = None
+    _watch_evaluate(run, trainer, evaluation)
     return output
 
 
-def _watch_evaluate(run: TrainerRun, trainer: Any) -> None:
+def _count(run: TrainerRun, trainer: Any, which: str) -> int:
+    """Returns the silo's number of "examples", or of "held_out" ones."""
+    data = trainer.train_dataset if which == "examples" else trainer.eval_dataset
+    return run.choose_count(which, count_rows(trainer, data, which))
+
+
+def _watch_training_step(run: TrainerRun, trainer: Any) -> None:
+    """A callback sees the loss only every ``logging_steps``, and after the step that ends a round."""
+    training_step = trainer.training_step
+
+    @functools.wraps(training_step)
+    def step_and_add_loss(*args: Any, **kwargs: Any) -> Any:
+        loss = training_step(*args, **kwargs)
+        run.training_loss.add(loss, trainer.current_gradient_accumulation_steps)
+        return loss
+
+    trainer.training_step = step_and_add_loss
+
+
+def _watch_evaluate(run: TrainerRun, trainer: Any, evaluation: TrainerEvaluation) -> None:
     """Lets a later call of `evaluate` give the final model's metrics. A callback would not see the call's dataset."""
     evaluate, model, held_out = trainer.evaluate, trainer.model, trainer.eval_dataset
 
@@ -80,17 +105,19 @@ def _watch_evaluate(run: TrainerRun, trainer: Any) -> None:
         dataset = args[0] if args else kwargs.get("eval_dataset")
         if metrics and trainer.model is model and (trainer.eval_dataset if dataset is None else dataset) is held_out:
             prefix = kwargs.get("metric_key_prefix", "eval") + "_"
-            logged = {f"eval_{key.removeprefix(prefix)}": value for key, value in metrics.items()}
-            run.final_validation.report(lambda: run.count_examples("held_out", held_out), logged)
+            logged = {f"eval_{key.removeprefix(prefix)}": value for key, value in evaluation.take(metrics).items()}
+            run.final_validation.report(
+                lambda: run.choose_count("held_out", count_rows(trainer, held_out, "held_out")), logged
+            )
         return metrics
 
     trainer.evaluate = evaluate_and_report
 
 
-def _evaluate_each_model(run: TrainerRun, trainer: Any) -> Any:
+def _evaluate_each_model(run: TrainerRun, trainer: Any, evaluation: TrainerEvaluation) -> Any:
     """Takes the place of `train` in a test silo."""
     weights = TorchWeights(trainer.model, send_frozen=run.send_frozen)
-    held_out = run.count_examples("held_out", trainer.eval_dataset)
+    held_out = _count(run, trainer, "held_out")
     run.start(weights, held_out)
     if trainer.args.bf16_full_eval or trainer.args.fp16_full_eval:
         # `evaluate` would cast the model, which then looks as if the script had changed it. Nothing trains it here.
@@ -98,13 +125,13 @@ def _evaluate_each_model(run: TrainerRun, trainer: Any) -> Any:
         trainer.model.to(torch.float16 if trainer.args.fp16_full_eval else torch.bfloat16)
     while True:
         run.begin_test()
-        run.pool_metrics(held_out, trainer.evaluate())
+        run.pool_metrics(held_out, evaluation.take(trainer.evaluate()))
         if not run.next_test():
             return TrainOutput(0, math.nan, {})
 
 
 class TransformersRounds(TrainerCallback):  # type: ignore[misc]
-    """The first of the trainer's callbacks, so that the others see the pooled metrics.
+    """The first of the trainer's callbacks, so that a round has begun when the others run.
 
     Attributes:
         last_step: The ``global_step`` with which the round ends.
@@ -131,7 +158,7 @@ class TransformersRounds(TrainerCallback):  # type: ignore[misc]
             if self._round_steps and (args.eval_strategy != "steps" or state.eval_steps % self._round_steps):
                 remedy = f"set eval_strategy='steps', and eval_steps to a multiple of {self._round_steps}"
                 raise ScriptError(f"the Trainer would evaluate the silo's own model within a round; {remedy}")
-            run.count_examples("held_out", trainer.eval_dataset)  # if it cannot be counted, say so now
+            _count(run, trainer, "held_out")  # if it cannot be counted, say so now
         else:
             run.without_validation = NO_VALIDATION
         # An eval_steps below 1 is a share of each silo's own training.
@@ -155,7 +182,9 @@ class TransformersRounds(TrainerCallback):  # type: ignore[misc]
         weights = TorchWeights(trainer.model, send_frozen=run.send_frozen)
         weights.processor = processor_of(trainer)
         weights.check_optimizers([trainer.optimizer])
-        run.start(weights, run.count_examples("examples", trainer.train_dataset), monitored)
+        run.start(weights, _count(run, trainer, "examples"), monitored)
+        if hasattr(trainer, "ref_model"):
+            check_reference(trainer, run.fetch_initial_model())
 
     def on_epoch_begin(self, args: Any, state: Any, control: Any, train_dataloader: Any = None, **_: Any) -> None:
         """Begins a round unless one is open. It also runs before each step, since a round may begin inside an epoch."""
@@ -189,10 +218,10 @@ class TransformersRounds(TrainerCallback):  # type: ignore[misc]
             self._run.end_round()
             control.should_training_stop |= self._run.is_over
 
-    def on_evaluate(self, args: Any, state: Any, control: Any, metrics: Any, **_: Any) -> None:
-        if self.last_step:  # otherwise it is that of eval_on_start
-            held_out = self._run.count_examples("held_out", self._trainer.eval_dataset)
-            metrics.update(self._run.pool_metrics(held_out, metrics))
+    def pool_evaluation(self, metrics: dict[str, Any]) -> dict[str, float]:
+        if not self.last_step:  # it is that of eval_on_start
+            return {}
+        return self._run.pool_metrics(_count(self._run, self._trainer, "held_out"), metrics)
 
     def _save(self, path: Path) -> None:
         trainer = self._trainer
