@@ -69,7 +69,7 @@ def damage_file(valid: bytes, part: int | None, edits: list[Edit]) -> bytes:
 def read(folder: Path, suffix: str, content: bytes) -> list[float]:
     path = folder / f"table.{suffix}"
     path.write_bytes(content)
-    with Table.open(path, {"id": {}, "x": {}}, {}) as table:
+    with Table.open(path, {"id": {}, "x": {}}, {"encoding": "utf-16"} if suffix == "txt" else {}) as table:
         return [value for batch in table.batches() for value in batch["x"].tolist()]
 
 

@@ -105,7 +105,7 @@ class TableSettings(BaseModel):
         "A job that reads such timestamps as dates needs it.",
     )
     encoding: str | None = Field(
-        None, description="The encoding of a text file. UTF-8, UTF-16 and Windows-1252 are detected."
+        None, description="The encoding of a text file, like cp1252 or utf-16. Default: utf-8."
     )
     sheet: str | None = Field(
         None, description="The sheet of a workbook. By default it is the only one that has the columns."

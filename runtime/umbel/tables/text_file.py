@@ -2,48 +2,47 @@
 
 from __future__ import annotations
 
-import bisect
-import codecs
+import contextlib
 import copy
 import csv
 import io
 import itertools
 import re
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import IO, Any, Self
 
-import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.csv
-from numpy.typing import NDArray
 
-from umbel.tables.archives import bytes_of
 from umbel.tables.backslash_quotes import with_doubled_quotes
 from umbel.tables.body import LAST_ROWS, Body, left_margin
 from umbel.tables.errors import TableError
 from umbel.tables.settings import TableSettings
 from umbel.tables.source import HEADER_ROWS, Block, find_header, names_in, positions
-from umbel.tables.summary_rows import WATCHED, SummaryRowSearch
+from umbel.tables.summary_rows import SummaryRowSearch
+from umbel.tables.text_stream import MAX_ROW_BYTES, NOT_TEXT, open_text
 from umbel.tables.totals import check_labeled_row
+from umbel.tables.wide_rows import UnsplitRow, mask_quoted_delimiters
 
-CHUNK = 1 << 22
+CHUNK = 1 << 22  # characters
 HEAD = 1 << 17  # characters; no titles above a header are that long
 WIDE = 1000  # cells in a row, from which pyarrow's cost for each column outweighs its speed
-SEGMENT = 1 << 13  # bytes of a wide row
-MASK = b"\xff"  # a byte that UTF-8 never uses
+MAX_COLUMNS = 1_000_000
 DELIMITERS = {",": "comma", ";": "semicolon", "\t": "tab", "|": "bar"}
 ONE_COLUMN = "\x1f"  # a delimiter that splits nothing
 SHOWN = {**DELIMITERS, " ": "space", ONE_COLUMN: "none"}
-NO_TABLE = "this is not CSV, TSV, Parquet or xlsx; save it in one of these formats"
-MARKS = ((codecs.BOM_UTF32_LE, "utf-32"), (codecs.BOM_UTF16_LE, "utf-16"), (codecs.BOM_UTF16_BE, "utf-16"))
 Readings = dict[str, list[tuple[int, list[str]]]]  # the first rows, by the delimiter that is tried
 
 
 class TextFile:
-    """The reader of CSV and TSV files."""
+    """The reader of CSV and TSV files.
+
+    ``delimiter`` is the file's, and hints at its decimal mark. Lines are split at ``_split``, which differs only for a
+    single column, so that `1,5` stays one cell. ``_rows_above`` counts the titles and the header.
+    """
 
     header: list[str]
     delimiter: str | None
@@ -54,9 +53,12 @@ class TextFile:
         self._last_row = settings.last_row or sys.maxsize
         self._settings = settings
         self._is_checked = bool(settings.all_records)
-        self._encoding = settings.encoding or _encoding_of(path)
+        self._encoding = settings.encoding or "utf-8"
         with self._open() as file:
             head = _head_of(file)
+        start = "".join(head)[:1024]
+        if start.count("\0") > len(start) / 8:  # valid UTF-8, but binary data, or UTF-16 without a byte-order mark
+            raise TableError("TableUnreadable", NOT_TEXT)
         if not any(line.strip() for line in head):
             raise TableError("TableUnreadable", "the file is empty")
         given = settings.delimiter or ("\t" if settings.format == "tsv" else None)
@@ -71,6 +73,7 @@ class TextFile:
         settings.check_last_row(self._rows_above)
         below = [row for _, row in _head_rows(head, self.delimiter or ",")[self._rows_above :] if any(row)]
         self._width = len(below[0]) if below and self._split != ONE_COLUMN else len(self.header)
+        # A delimiter at the end of the header alone adds no column.
         while not self.header[-1] and len(self.header) > self._width:
             self.header.pop()
         self._width = max(self._width, len(self.header))
@@ -83,16 +86,19 @@ class TextFile:
         }
 
     def _find_names(self, head: Sequence[str], readings: Readings, wanted: Sequence[str]) -> None:
+        """Takes the delimiter whose best row has the highest score as a header."""
         found = {mark: find_header((row for _, row in rows[:HEADER_ROWS]), wanted) for mark, rows in readings.items()}
         self._split = max(found, key=lambda mark: found[mark][0])
         self.delimiter = self._split
-        self._rows_above = found[self._split][1] + 1
+        _, header_index = found[self._split]
+        self._rows_above = header_index + 1
         self._lines_above, row = readings[self._split][self._rows_above - 1]
         self.header = names_in(row) or [""]
         if _has_row_names(head[self._lines_above - 1 :], self._split):
             self.header.insert(0, "")
 
     def _take_names(self, readings: Readings, names: Sequence[str]) -> None:
+        """Takes the delimiter that gives the most rows one cell for each name, or one more after a last delimiter."""
         fitting = {mark: sum(len(row) - len(names) in (0, 1) for _, row in rows) for mark, rows in readings.items()}
         widest = {mark: max(len(row) for _, row in rows) for mark, rows in readings.items()}
         order = sorted(readings, key=lambda mark: mark == ",")  # in `1,5;2,5` the commas are decimal marks
@@ -120,7 +126,7 @@ class TextFile:
         places = self._places | search.places
         body = self._body(places)
         yield from search.watching(self._records(body, places))
-        if not self._is_checked:
+        if not self._is_checked:  # only the first complete pass looks for totals and notes
             body.end()
             for number, row in body.labeled_rows() if self._width < WIDE else ():
                 check_labeled_row(number, row, lambda place: self._records(self._body({"": place}), {"": place}))
@@ -150,6 +156,7 @@ class TextFile:
                     number += len(rows)
                     continue
                 table = table[: self._last_row - number + 1]
+                # All these rows are records. The checks for totals and notes need only the first and the last ones.
                 if body.wants_first_rows:
                     body.see_first_rows(enumerate(_as_rows(table.slice(0, LAST_ROWS)), number))
                 ends = _as_rows(table.slice(max(0, len(table) - LAST_ROWS)))
@@ -162,17 +169,21 @@ class TextFile:
         """Returns the next rows of a wide table. If few columns are wanted, a line is not split in full."""
         rows: list[Sequence[str]] = []
         size = 0
-        few = 10 * len(self._places) < self._width and self._split.isascii()
+        are_few_wanted = 10 * len(self._places) < self._width and self._split.isascii()
         while size < CHUNK and first + len(rows) <= self._last_row and (line := file.readline()):
             size += len(line)
-            if few and (masked := _masked(line.encode(), self._split)):
-                rows.append(_UnsplitRow(masked, self._split))
+            if are_few_wanted and (masked := mask_quoted_delimiters(line.encode(), self._split)):
+                rows.append(UnsplitRow(masked, self._split))
             else:
                 rows += self._any_rows(line.removesuffix("\n") + "\n", file, first + len(rows))
         return rows
 
     def _plain_rows(self, chunk: str) -> pa.Table | None:
-        """Returns the chunk's rows if each is one line of data. The empty line that is added shows an open quote."""
+        """Returns the chunk's rows if each is one line of data, and otherwise None.
+
+        pyarrow accepts a quote that is still open at the end. So an empty line is added: it becomes one more row,
+        unless such a quote swallows it.
+        """
         names = [str(place) for place in range(self._width)]
         data = chunk.encode() + b"\n"
         try:
@@ -190,12 +201,15 @@ class TextFile:
         return table if self._only_data(table) else None
 
     def _only_data(self, table: pa.Table) -> bool:
+        """Returns whether no row has a cell beyond the header, or could be a repeated header, a note or empty."""
         named = len(self.header)
         if any(pc.any(pc.not_equal(column, "")).as_py() for column in table.columns[named:]):
             return False
-        if pc.any(pc.equal(pc.utf8_lower(_trimmed(table.column(0))), self.header[0].lower() or "\n")).as_py():
+        first_name = self.header[0].lower()
+        if first_name and pc.any(pc.equal(pc.utf8_lower(_trimmed(table.column(0))), first_name)).as_py():
             return False
-        for place in range(min(self._left + 1, named - 1), named):  # a row with only its first cell may be a note
+        # A row with only its first cell may be a note. Each further column rules out the rows in which it is filled.
+        for place in range(min(self._left + 1, named - 1), named):
             table = table.filter(pc.equal(_trimmed(table.column(place)), ""))
             if not len(table):
                 return True
@@ -203,9 +217,10 @@ class TextFile:
 
     def _any_rows(self, chunk: str, file: IO[str], first: int) -> list[list[str]]:
         """Returns the chunk's rows, and reads on in ``file`` if the last of them has more lines."""
-        reader = _reader(itertools.chain(io.StringIO(chunk), iter(file.readline, "")), self._split, strict=True)
-        lines = chunk.count("\n")
         rows: list[list[str]] = []
+        further = _further_lines(file, row=lambda: first + len(rows))
+        reader = _reader(itertools.chain(io.StringIO(chunk), further), self._split, strict=True)
+        lines = chunk.count("\n")
         try:
             while reader.line_num < lines and first + len(rows) <= self._last_row:
                 rows.append(next(reader))
@@ -219,77 +234,21 @@ class TextFile:
             raise TableError("TableUnreadable", text) from None
         return rows
 
-    def _open(self) -> IO[str]:
-        encoding = "utf-8-sig" if codecs.lookup(self._encoding).name == "utf-8" else self._encoding
-        file = io.TextIOWrapper(bytes_of(self._path), encoding)
-        return with_doubled_quotes(file) if self._settings.escape else file
+    @contextlib.contextmanager
+    def _open(self) -> Iterator[IO[str]]:
+        with open_text(self._path, self._encoding) as file:
+            yield with_doubled_quotes(file) if self._settings.escape else file
 
 
-class _UnsplitRow(Sequence[str]):
-    """A `_masked` line. Its segments, which end at delimiters, are split only when one of their cells is used."""
-
-    def __init__(self, line: bytes, delimiter: str) -> None:
-        self._bytes = line
-        self._delimiter = delimiter.encode()
-        is_delimiter = np.frombuffer(self._bytes, np.uint8) == ord(delimiter)
-        self._starts = [0]  # each segment's first byte
-        self._places = [0]  # and its first cell
-        while (start := self._starts[-1]) <= len(self._bytes):
-            end = self._bytes.find(self._delimiter, start + SEGMENT) + 1 or len(self._bytes) + 1
-            self._places.append(self._places[-1] + int(np.count_nonzero(is_delimiter[start : end - 1])) + 1)
-            self._starts.append(end)
-        self._cells: dict[int, list[bytes]] = {}
-        self._first = self._bytes[: self._starts[1]].split(self._delimiter, WATCHED)[:-1]
-
-    def __len__(self) -> int:
-        return self._places[-1]
-
-    def __getitem__(self, index: Any) -> Any:
-        place = range(self._places[-1])[index]
-        if isinstance(place, range):
-            return [self[each] for each in place]
-        cell = (self._first[place] if place < len(self._first) else self._cell(place)).strip(b" \n")
-        return (cell[1:-1].replace(b'""', b'"').replace(MASK, self._delimiter) if cell[:1] == b'"' else cell).decode()
-
-    def _cell(self, place: int) -> bytes:
-        if place == self._places[-1] - 1:
-            return self._bytes[self._bytes.rfind(self._delimiter) + 1 :]
-        at = bisect.bisect(self._places, place) - 1
-        if at not in self._cells:
-            self._cells[at] = self._bytes[self._starts[at] : self._starts[at + 1] - 1].split(self._delimiter)
-        return self._cells[at][place - self._places[at]]
-
-
-def _masked(line: bytes, delimiter: str) -> bytes | None:
-    """Returns a line with `MASK` for each delimiter in quotes, or None unless all its quotes enclose whole cells."""
-    first = line.find(b'"')
-    if first < 0:
-        return line
-    start = max(first - 1, 0)
-    end = min(line.rfind(b'"') + 2, len(line) - line.endswith(b"\n"))
-    span = np.frombuffer(line, np.uint8)[start:end]
-    is_quote = span == ord('"')
-    is_delimiter = span == ord(delimiter)
-    is_inside = _odd_so_far(is_quote)
-    is_bare = ~(is_inside | is_quote | is_delimiter)
-    if is_inside[-1] or (is_bare[1:] & is_quote[:-1]).any() or (is_bare[:-1] & is_quote[1:]).any():
-        return None
-    is_hidden = is_inside & is_delimiter
-    if not is_hidden.any():
-        return line
-    span = span.copy()
-    span[is_hidden] = ord(MASK)
-    return line[:start] + span.tobytes() + line[end:]
-
-
-def _odd_so_far(flags: NDArray[np.bool_]) -> NDArray[np.bool_]:
-    """Returns `np.logical_xor.accumulate(flags)`, but takes 64 flags at a time."""
-    packed = np.packbits(flags, bitorder="little").tobytes()
-    words = np.frombuffer(packed + bytes(-len(packed) % 8), "<i8").copy()
-    for shift in (1, 2, 4, 8, 16, 32):
-        words ^= words << shift
-    words[1:] ^= np.bitwise_xor.accumulate(words[:-1] >> 63)
-    return np.unpackbits(words.view(np.uint8), count=len(flags), bitorder="little").view(np.bool_)
+def _further_lines(file: IO[str], row: Callable[[], int]) -> Iterator[str]:
+    """Yields the remaining lines of a row that has line breaks in quotes. ``row`` returns its number."""
+    size = 0
+    while line := file.readline():
+        size += len(line)
+        if size > MAX_ROW_BYTES:
+            text = f"row {row()} is longer than {MAX_ROW_BYTES >> 20} MiB; close its open quote, or shorten its text"
+            raise TableError("TableTooLarge", text)
+        yield line
 
 
 def _with_arrays(block: Block) -> Block:
@@ -297,17 +256,26 @@ def _with_arrays(block: Block) -> Block:
 
 
 def _head_of(file: IO[str]) -> list[str]:
-    """Returns the lines among which the header is. Of a wide table, these end with the first two rows after `HEAD`."""
+    """Returns the lines among which the header is.
+
+    Long lines are slow to examine. Once they add up to `HEAD`, they cannot all be titles, so the header is among them
+    or comes next, and two more long lines suffice.
+    """
     head = []
-    size = 0
-    further = 2
-    for line in itertools.islice(file, 2 * HEADER_ROWS):
+    long_characters = 0
+    lines_past_titles = 0
+    for line in itertools.islice(file, 2 * HEADER_ROWS):  # a row can have several lines
         head.append(line)
-        content = line.strip(',;|\t" \n')
-        if len(content) >= WIDE and max(map(content.count, DELIMITERS)) >= WIDE:
-            further -= size >= HEAD
-            size += len(content)
-        if not further:
+        content = line.strip(',;|\t" \n')  # a spreadsheet pads a title with delimiters
+        delimiters = max(map(content.count, DELIMITERS))
+        if delimiters >= MAX_COLUMNS:
+            text = f"line {len(head)} has more than {MAX_COLUMNS:,} columns; export only the columns that jobs use"
+            raise TableError("TableTooLarge", text)
+        if delimiters >= WIDE or len(line) >= HEAD:
+            if long_characters >= HEAD:
+                lines_past_titles += 1
+            long_characters += len(line) if len(line) >= HEAD else len(content)
+        if lines_past_titles == 2:
             break
     return head
 
@@ -317,10 +285,13 @@ def _as_rows(table: pa.Table) -> list[tuple[str, ...]]:
 
 
 def _trimmed(column: pa.ChunkedArray) -> pa.ChunkedArray:
+    """Also trims the end-of-file mark of DOS, and the byte-order mark of a second file that was appended."""
     return pc.utf8_trim(column, ' \t\xa0\x1a\ufeff"')
 
 
 def _reader(lines: Iterator[str], delimiter: str, *, strict: bool) -> Any:
+    # The module's limit for a cell is global, and so is only ever raised. The limit for a row takes its place.
+    csv.field_size_limit(max(csv.field_size_limit(), CHUNK + 2 * MAX_ROW_BYTES))
     return csv.reader(lines, delimiter=delimiter, skipinitialspace=delimiter != " ", strict=strict)
 
 
@@ -356,32 +327,3 @@ def _has_row_names(lines: Sequence[str], delimiter: str) -> bool:
     names = {row[0] for row in rows}
     is_quoted = lines[0].count('"') == 2 * len(header) and lines[1].startswith('"')
     return is_quoted and len(names) == len(rows) and (delimiter != "," or all(map(str.isdigit, names)))
-
-
-def _encoding_of(path: Path) -> str:
-    """Reads the whole file, since its only letter outside ASCII may be in the last row."""
-    with bytes_of(path) as file:
-        chunk = file.read(1024)
-        marked = next((encoding for mark, encoding in MARKS if chunk.startswith(mark)), None)
-        if marked:
-            return marked
-        if chunk.count(0) > len(chunk) / 8:
-            return _utf16_of(chunk)
-        decoder = codecs.getincrementaldecoder("utf-8")()
-        try:
-            while chunk:
-                decoder.decode(chunk)
-                chunk = file.read(1 << 16)  # which stays in the processor's cache
-            decoder.decode(b"", final=True)
-        except UnicodeDecodeError:
-            if b"\0" in chunk:
-                raise TableError("TableUnreadable", NO_TABLE) from None
-            return "cp1252"
-    return "utf-8"
-
-
-def _utf16_of(start: bytes) -> str:
-    for encoding, high_bytes in (("utf-16-le", start[1::2]), ("utf-16-be", start[::2])):
-        if high_bytes.count(0) > len(start) / 4 and b"\0\0\0" not in start:
-            return encoding
-    raise TableError("TableUnreadable", NO_TABLE)

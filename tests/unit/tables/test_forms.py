@@ -68,9 +68,6 @@ FORMS = {
     "a comma for thousands": CLEAN.replace("1500", '"1,500"'),
     "a space for thousands": CLEAN.replace("1500", "1\xa0500"),
     "BOM": CLEAN.encode("utf-8-sig"),
-    "cp1252": CLEAN.encode("cp1252"),
-    "UTF-16": text(delimiter="\t", lineterminator="\r\n").encode("utf-16"),
-    "UTF-16 without BOM": CLEAN.encode("utf-16-le"),
     "gzip": gzip.compress(CLEAN.encode()),
     "CR": text(lineterminator="\r"),
     "no last newline": CLEAN.rstrip("\n"),
@@ -91,6 +88,7 @@ FORMS = {
     "a delimiter after each row": text([ROWS[0], *([*row, ""] for row in ROWS[1:])]),
     "a delimiter after the header": text([[*ROWS[0], ""], *ROWS[1:]]),
     "a value of several lines": CLEAN.replace(",x", ',"one\nf,1,Bern,1,\nthree"'),
+    "a long value of several lines": CLEAN.replace(",x", ',"' + "a note, with commas\n" * 10_000 + '"', 1),
     "a stray quote": CLEAN.replace(",x", ',12" long'),
 }
 
@@ -102,6 +100,14 @@ def test_text_needs_no_setting(tmp_path, monkeypatch, form, chunk):
     content = FORMS[form]
     (tmp_path / "t.csv").write_bytes(content.encode() if isinstance(content, str) else content)
     np.testing.assert_equal(read(tmp_path / "t.csv"), EXPECTED)
+
+
+@pytest.mark.parametrize("encoding", ["cp1252", "utf-16", "utf-16-le"])
+def test_another_encoding_is_read_only_if_it_is_declared(tmp_path, encoding):
+    (tmp_path / "t.csv").write_bytes(text(delimiter="\t", lineterminator="\r\n").encode(encoding))
+    np.testing.assert_equal(read(tmp_path / "t.csv", encoding=encoding), EXPECTED)
+    with pytest.raises(TableError, match=r"set `encoding` .* cp1252 or utf-16"):
+        read(tmp_path / "t.csv")
 
 
 def test_settings_give_names_and_encoding(tmp_path):

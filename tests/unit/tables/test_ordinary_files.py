@@ -11,7 +11,7 @@ import openpyxl
 import pytest
 from openpyxl.styles import Font
 
-from umbel.tables import text_file
+from umbel.tables import text_file, wide_rows
 from umbel.tables.errors import TableError
 from umbel.tables.table import Table
 
@@ -100,7 +100,7 @@ def test_a_surname_or_a_category_is_a_record(tmp_path, rows):
 def zipped(folder, members):
     with zipfile.ZipFile(folder / "export.zip", "w", zipfile.ZIP_DEFLATED) as archive:
         for name, text in members.items():
-            archive.writestr(name, text.encode("cp1252"))
+            archive.writestr(name, text.encode())
     return folder / "export.zip"
 
 
@@ -159,11 +159,11 @@ def test_a_wide_table_follows_the_same_rules(tmp_path):
 
 @pytest.mark.parametrize("segment", [1, 5, 100])
 def test_a_wide_row_has_the_cells_of_a_split_line(monkeypatch, segment):
-    monkeypatch.setattr(text_file, "SEGMENT", segment)
+    monkeypatch.setattr(wide_rows, "SEGMENT", segment)
     random = np.random.default_rng(0)
     for length in range(80):
         line = "".join(random.choice([*",,aé1"], length))
-        assert list(text_file._UnsplitRow(line.encode() + b"\n" * (length % 2), ",")) == line.split(",")
+        assert list(wide_rows.UnsplitRow(line.encode() + b"\n" * (length % 2), ",")) == line.split(",")
 
 
 def test_a_wide_row_with_quotes_has_the_cells_that_the_module_csv_finds():
@@ -173,6 +173,8 @@ def test_a_wide_row_with_quotes_has_the_cells_that_the_module_csv_finds():
         cells = ["1", *chance.choices(usual, k=chance.randrange(30)), *odd]
         line = ",".join(chance.sample(cells, len(cells))) + chance.choice(["", "\n"])
         if odd:
-            assert text_file._masked(line.encode(), ",") is None
+            assert wide_rows.mask_quoted_delimiters(line.encode(), ",") is None
         else:
-            assert list(text_file._UnsplitRow(text_file._masked(line.encode(), ","), ",")) == next(csv.reader([line]))
+            assert list(wide_rows.UnsplitRow(wide_rows.mask_quoted_delimiters(line.encode(), ","), ",")) == next(
+                csv.reader([line])
+            )

@@ -26,7 +26,7 @@ spec:
 @pytest.fixture
 def table(tmp_path):
     path = tmp_path / "wards.csv"
-    path.write_text("Export of May;;\nAge;Ward;Dose\n63,5;Süd;1\n\n41;Nord;<5\n;Süd;2\n", "cp1252")
+    path.write_text("Export of May;;\nAge;Ward;Dose\n63,5;Süd;1\n\n41;Nord;<5\n;Süd;2\n", "utf-8")
     return path
 
 
@@ -36,7 +36,7 @@ def lines(*words):
 
 def test_it_shows_the_format_the_columns_and_the_first_rows(table):
     shown = lines(table, "--rows", 1)
-    assert {"encoding cp1252", "delimiter semicolon", "header row 2", "rows 3", "skipped rows 1"} <= {*shown}
+    assert {"encoding utf-8", "delimiter semicolon", "header row 2", "rows 3", "skipped rows 1"} <= {*shown}
     assert {"Age 1 numbers from 41 to 63.5", "Ward 0 text: Nord, Süd", "63.5 Süd 1"} <= {*shown}
     assert "41 Nord <5" not in shown
     assert shown[-1].startswith("row 5, column Dose: '<5' is not a number")

@@ -64,7 +64,9 @@ def refusal(path, **settings):
         ('age,sex,x\n1,f,"a\n2,m,"b\n3,m,c\n', "TableUnreadable", "row 2 has an unclosed or misplaced quote"),
         ('age,sex,x\n1,f,a\n2,m,"b\n', "TableUnreadable", "row 3 has an unclosed or misplaced quote"),
         ("\n", "TableUnreadable", "the file is empty"),
-        (b"\x89PNG\r\n\x1a\n\0\0\0\r", "TableUnreadable", "this is not CSV, TSV, Parquet or xlsx"),
+        (b"\x89PNG\r\n\x1a\n\0\0\0\r", "TableUnreadable", "line 1 is not utf-8 text; save the table as CSV"),
+        (b"\0\0\0\x18ftyp", "TableUnreadable", "this is not CSV, TSV, Parquet or xlsx"),
+        ("age,sex\n1,f\n".encode("utf-16-le"), "TableUnreadable", "set `encoding: utf-16-le`"),
         (b"PAR1 and no more", "TableUnreadable", "the file is corrupt"),
         (b"PK\x03\x04 and no more", "TableUnreadable", "the file is corrupt"),
         (b"\x1f\x8b\x08\0", "TableUnreadable", "the file is corrupt"),
@@ -79,6 +81,17 @@ def test_the_message_names_the_cause(tmp_path, monkeypatch, chunk, content, publ
     assert error.public == public
     assert str(error).startswith(f"{path}: ")
     assert text in str(error)
+
+
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
+def test_one_byte_that_is_not_utf_8_is_refused_with_its_line_which_stays_in_the_silo(tmp_path, end):
+    """Taking this file for Windows-1252 would turn every Zürich into ZÃ¼rich."""
+    lines = ["age,sex,town", *["1,f,Zürich \ufffd"] * 5000, ""]
+    (tmp_path / "t.csv").write_bytes(end.join(lines).encode() + b"2,m,5 \xb5g")
+    error = refusal(tmp_path / "t.csv")
+    assert "line 5002 is not utf-8 text" in error.text
+    assert "cp1252 or utf-16" in error.text
+    assert error.public == "TableUnreadable"
 
 
 def test_a_category_named_total_is_no_footer(tmp_path):
