@@ -37,6 +37,15 @@ def test_a_template_learns_from_the_given_files(template: str, capsys: pytest.Ca
     assert "<dt>data of silo-3</dt><dd>own.csv</dd>" in run.report.read_text()
 
 
+@pytest.mark.parametrize("template", ["numpy", "sklearn"])
+def test_a_template_shows_the_header_of_a_file_with_semicolons(template: str) -> None:
+    command("new", "job", "--template", template)
+    for file in Path("job/data").glob("*.csv"):
+        file.write_text(Path("own.csv").read_text().replace(",", ";"))
+    said = command("simulate", "job", fails=True)
+    assert "its header, split at commas, is ['label;pulse;weight;pressure;age']" in said
+
+
 def test_a_mix_with_made_up_files_gets_a_warning(capsys: pytest.CaptureFixture[str]) -> None:
     command("new", "job", "--template=numpy")
     manifest = Path("job/job.yaml")
