@@ -186,6 +186,8 @@ def test_a_metric_that_does_not_fit_the_job(rules, examples, message):
     [
         ({"role": "Train", "results": RESULTS}, "only for an evaluation job"),
         ({"results": {"subgroups": {"g": ["w", "missing"]}}}, "lists the level missing"),
+        ({"results": {"subgroups": {"g": ["w", "two\nlines"]}}}, "has a line break or another control character"),
+        ({"results": {"subgroups": {"\x1b[2Jg": ["w"]}}}, "has a line break or another control character"),
         ({"results": {"subgroups": {"g": ["w", "w"]}}}, "twice"),
         ({"results": {"subgroups": {"g": [*map(str, range(24))], "h": ["w"]}}}, "more than 24 levels"),
         ({"results": {"bySilo": True}, "masks": "Everyone"}, "nothing would be masked"),

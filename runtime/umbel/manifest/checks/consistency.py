@@ -17,6 +17,7 @@ from umbel.manifest.checks import (
     compatibility,
     initial_evaluation,
     preparation,
+    printed_names,
     privacy_conflicts,
     programs,
     roles,
@@ -346,5 +347,6 @@ CHECKS = (
 # These refuse what the previous release accepted. A job that began earlier is exempt, so the CRD does not have them.
 CHECKS_OF_NEW_JOBS: tuple[Callable[[Spec], Iterable[Fault]], ...] = (
     wrong_results.refusals,
+    printed_names.refusals,
     _noisy_means,
 )
