@@ -7,6 +7,8 @@ import os
 import shutil
 import signal
 import socket
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -52,6 +54,54 @@ def test_an_impossible_job(run: Run) -> None:
     run.start(manifest(rounds={"total": 1, "quorum": 9}))
     assert_refused(run, "spec.rounds.quorum")
     assert not run.path.exists()
+
+
+def test_a_read_only_run_cannot_be_resumed(tmp_path: Path) -> None:
+    (tmp_path / "run.json").write_text('{"uid": "1", "source": "."}')
+    mount = 'mount --bind "$0" "$0"; mount -o remount,bind,ro "$0"; exec "$@"'
+    command = [
+        "unshare",
+        "-rm",
+        "sh",
+        "-ec",
+        mount,
+        tmp_path,
+        sys.executable,
+        "-m",
+        "umbel",
+        "run",
+        "--resume",
+        tmp_path,
+    ]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 2
+    assert done.stderr == f"umbel: {tmp_path} is read-only; make it writable, or continue in a writable copy\n"
+
+
+FILLING_CLIENT = """
+import resource, numpy as np, umbel
+
+class Filling(umbel.Client):
+    def initial(self, ctx):
+        return {"w": np.zeros(1)}
+    def num_examples(self, ctx):
+        return 20
+    def fit(self, parameters, ctx):
+        resource.setrlimit(resource.RLIMIT_FSIZE, (1 << 20, 1 << 20))  # stands in for a full disk
+        ctx.state["large"] = np.zeros(1 << 18)
+        return umbel.Update({"w": parameters["w"] + 1})
+
+app = Filling()
+"""
+
+
+def test_a_run_that_fails_for_a_silos_full_disk_has_exit_code_74(tmp_path: Path) -> None:
+    (tmp_path / "filling.py").write_text(FILLING_CLIENT)
+    (tmp_path / "job.yaml").write_text(json.dumps(manifest(app={"client": "filling:app"})))
+    command = [sys.executable, "-m", "umbel", "run", tmp_path, "--out", tmp_path / "run"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert "free up disk space" in done.stdout + done.stderr
+    assert done.returncode == 74
 
 
 class Stopped:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import itertools
 from pathlib import Path
 
@@ -15,6 +16,12 @@ def test_content_is_replaced_and_nothing_else_is_left(tmp_path: Path) -> None:
     files.replace(tmp_path / "a", b"old")
     files.replace(tmp_path / "a", b"new")
     assert {path.name: path.read_bytes() for path in tmp_path.iterdir()} == {"a": b"new"}
+
+
+def test_a_full_disk_is_reported_for_the_file_that_is_written(tmp_path: Path) -> None:
+    with pytest.raises(OSError, match="No space") as caught, files.beside(tmp_path / "model") as temporary:
+        raise OSError(errno.ENOSPC, "No space", "checkpoint", None, str(temporary))  # as shutil.copyfile does
+    assert (caught.value.errno, caught.value.filename) == (errno.ENOSPC, str(tmp_path / "model"))
 
 
 def test_a_failure_anywhere_leaves_the_old_or_the_new(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -142,7 +142,8 @@ def run(arguments: list[str] | None = None) -> int:
             _say(str(error))
             return exit_codes.MISCONFIGURED
         if isinstance(error, OSError) and error.errno in FULL:
-            place = f"{error.filename}: " if error.filename else ""  # the error of a write has no file name
+            written = error.filename2 or error.filename  # a copy names its source first, and a write names no file
+            place = f"{written}: " if written else ""
             _say(f"{place}{error.strerror}; free up disk space, then try again")
             streams.keep_going()  # so that printing the rest does not fail again
             return exit_codes.UNUSABLE_DISK

@@ -67,6 +67,8 @@ def choose_presenter(
 def print_outcome(run: RunDirectory, job: FederatedJob, result: RunResult, written: RunOutputs) -> int:
     """Prints how a job has ended, and where its results are. Returns the exit code."""
     code = print_result(run, job) if job.spec.app.program else _print_training(run, job, result, written)
+    if result.outcome == job_states.FAILED and result.disk_full:
+        return exit_codes.UNUSABLE_DISK
     if not run.facts.output_error:
         return code
     click.echo(f"The upload failed: {run.facts.output_error}\nCopy the results from {short(run.path)}", err=True)

@@ -237,7 +237,7 @@ class CheckedClient(Caller):
         text = f"the state could not be written to {self._info.state} ({error.strerror}); free up disk space"
         text += ", or raise state.size in the site file"
         log.error("round %d: %s", task.round, text)
-        self._notices.tell(notices.ROUND, text)
+        self._notices.tell(notices.DISK, text)
         return DeclinedReply("its disk is full")
 
     def _remove_old_checkpoints(self, task: TaskRequest) -> None:

@@ -6,6 +6,7 @@ import contextlib
 import fcntl
 import itertools
 import json
+import os
 import platform
 import time
 import uuid
@@ -266,6 +267,8 @@ class RunDirectory:
 
 @contextlib.contextmanager
 def locked(path: Path, command: str) -> Iterator[None]:
+    if not os.access(path, os.W_OK) or ((path / ".lock").exists() and not os.access(path / ".lock", os.W_OK)):
+        raise CliError(f"{path} is read-only; make it writable, or continue in a writable copy")
     with (path / ".lock").open("a") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)

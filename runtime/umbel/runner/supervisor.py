@@ -21,6 +21,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from umbel.client.reporting import notices
 from umbel.common import files
 from umbel.common.contracts import exit_codes, failure_codes, job_states
 from umbel.common.contracts.failure_report import Failure
@@ -56,12 +57,14 @@ class RunResult:
         outcome: Complete, Failed, Stopped or Misconfigured.
         status: The server's last status.
         failures: Why clients have ended for good, as far as that is known.
+        disk_full: The server or a silo on this machine could not go on, because of its disk.
     """
 
     outcome: str
     reason: str
     status: Status | None
     failures: Mapping[str, Failure] = field(default_factory=dict)
+    disk_full: bool = False
 
 
 class Supervisor:
@@ -108,6 +111,8 @@ class Supervisor:
         self._running: dict[str, Spawned] = {}
         self._failed: dict[str, str] = {}
         self._failures: dict[str, Failure] = {}
+        self._disk_full = False
+        self._earlier_notices = {name: notices.read(self._run.silo_state(name))[1] for name in silos}
         self._address = ""
         self._server_finished = False  # it has ended the job, and so has told the clients
         self._ready = asyncio.Event()
@@ -151,7 +156,12 @@ class Supervisor:
                 loop.remove_signal_handler(number)
         self._take_stored_status()
         outcome, reason = self._end.result()
-        return RunResult(outcome, reason, self._status, self._failures)
+        return RunResult(outcome, reason, self._status, self._failures, self._disk_full or self._has_full_silo())
+
+    def _has_full_silo(self) -> bool:
+        """Whether a silo's last notice is of a full disk. Its client then declines its tasks, but does not exit."""
+        told = (notices.read(self._run.silo_state(name), start)[0] for name, start in self._earlier_notices.items())
+        return any(own[-1].kind == notices.DISK for own in told if own)
 
     async def _until_ended(self, tasks: list[asyncio.Task[None]]) -> None:
         """Wait for the end. If a task fails, raise its exception."""
@@ -272,6 +282,7 @@ class Supervisor:
                 return code, None
             decision = restarts.ended(code, loop.time())
             if not isinstance(decision, RestartLater):
+                self._disk_full |= code == exit_codes.UNUSABLE_DISK
                 return code, decision
             pause = decision.at - loop.time()
             self._presenter.note(f"{name} {decision.why}; restarting it in {pause:.0f} s{processes.see(log)}")

@@ -24,6 +24,7 @@ MEMORY = "memory"  # a rank was killed, which makes the other ranks raise
 METRIC = "metric"  # a metric does not count, or was clipped
 MODEL = "model"  # the training may not give the model that was meant
 ROUND = "round"  # the silo's work was lost, and a change of the manifest could prevent it
+DISK = "disk"  # the silo's work was lost, because its disk is full
 PRIVACY = "privacy"  # the noise of the user's code protects less than it claims
 DEBUG = "debug"  # a breakpoint was passed over, since nobody can type there
 
