@@ -179,6 +179,7 @@ nav:
           - reference/conditions.md
           - reference/failure-codes.md
           - reference/sizing.md
+          - reference/limits.md
           - reference/support.md
       - Training code:
           - reference/python.md

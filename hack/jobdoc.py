@@ -68,8 +68,8 @@ COMMON = (
 READING = """\
 Only `apiVersion`, `kind`, `metadata.name`, the participants, and `spec.app.client`, `spec.app.script` or
 `spec.analysis` are required.
-Unknown fields and duplicate keys are refused, and a field that is null counts as absent. A manifest may have at most
-1 MiB. A field without a default is unset. A link leads to the fields of a mapping.
+Unknown fields and duplicate keys are refused, and a field that is null counts as absent. A manifest's size is
+[limited](limits.md). A field without a default is unset. A link leads to the fields of a mapping.
 
 ```sh
 umbel run --dry-run examples/digits/job.yaml   # a job with every default filled in, and warnings

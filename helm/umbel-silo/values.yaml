@@ -98,7 +98,7 @@ site: {}
   #   is detected.
   # datasets.NAME.table.timeZone: The zone, like Europe/Berlin, in which timestamps that have a zone or an offset get
   #   their days. A job that reads such timestamps as dates needs it.
-  # datasets.NAME.table.encoding: The encoding of a text file. UTF-8, UTF-16 and Windows-1252 are detected.
+  # datasets.NAME.table.encoding: The encoding of a text file, like cp1252 or utf-16. Default: utf-8.
   # datasets.NAME.table.sheet: The sheet of a workbook. By default it is the only one that has the columns.
   # datasets.NAME.table.lastRow: The number of the row with the last record. The rows below are ignored.
   # datasets.NAME.table.allRecords: Whether to read rows as records even if they look like totals, other statistics or

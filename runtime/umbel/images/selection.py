@@ -15,6 +15,7 @@ A builder gets only a copy of the selected files, so the outcome is the same wit
 
 from __future__ import annotations
 
+import itertools
 import os
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -25,6 +26,10 @@ from umbel.images import allowlist, context, recipe, results
 from umbel.images.context import Parts, Rule
 from umbel.images.datasets import Datasets
 from umbel.job import FederatedJob
+
+MAX_ENTRIES = 500_000  # files and folders that are searched
+MAX_DEPTH = 100
+MAX_BYTES = 200 << 30  # of the files that go in
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +64,7 @@ def select_files(containerfile: Path, job: FederatedJob) -> Selection:
     """Sorts the files of the Containerfile's folder. It opens none that its name already keeps out.
 
     Raises:
-        CliError: If the sample cannot go in.
+        CliError: If the sample cannot go in, or the folder exceeds a limit.
         JobError: If simulation.yaml cannot be read.
     """
     folder = containerfile.parent.resolve()
@@ -72,7 +77,10 @@ def select_files(containerfile: Path, job: FederatedJob) -> Selection:
     initial = allowlist.list_initial_files(folder, job.spec.model.initial.uri or "")
     initial = {path for path in initial if _is_file_or_link(folder / path) and not datasets.has(path)}
 
-    entries = list(_walk(folder, Path(), rules, datasets))
+    entries = list(itertools.islice(_walk(folder, Path(), rules, datasets), MAX_ENTRIES + 1))
+    if len(entries) > MAX_ENTRIES:
+        remedy = f"add a line like {entries[-1].parts[0]} to {ignore_files[-1].name} for each folder of data"
+        raise CliError(f"{folder} has more than {MAX_ENTRIES:,} files; {remedy}")
     data = {path for path in entries if datasets.has(path)}
     admitted = [path for path in entries if path not in data and context.is_let_in(path, rules, or_below=False)]
     candidates = [path for path in admitted if _is_file_or_link(folder / path) and not _is_ignore_file(path)]
@@ -81,6 +89,7 @@ def select_files(containerfile: Path, job: FederatedJob) -> Selection:
     named = [*copied, *(pattern for lets_in, pattern in own if lets_in), *(path.parts for path in public)]
     files -= results.find_unnamed(folder, files, named)
     files |= _list_links_to(folder, files, candidates)
+    _check_size(folder, files)
     if job.spec.app.sample:
         _check_sample_links(folder, sample, files)
 
@@ -102,6 +111,8 @@ def select_files(containerfile: Path, job: FederatedJob) -> Selection:
 
 def _walk(folder: Path, parent: Path, rules: Sequence[Rule], datasets: Datasets) -> Iterator[Path]:
     """Yields the files and links below ``parent``, and the folders that are empty or need no search."""
+    if len(parent.parts) > MAX_DEPTH:
+        raise CliError(f"{folder / parent.parts[0]} is more than {MAX_DEPTH} folders deep; move it out of the job")
     for name in sorted(os.listdir(folder / parent)):
         path = parent / name
         is_searched = (
@@ -111,6 +122,13 @@ def _walk(folder: Path, parent: Path, rules: Sequence[Rule], datasets: Datasets)
             and os.access(folder / path, os.R_OK | os.X_OK)
         )
         yield from _walk(folder, path, rules, datasets) if is_searched else [path]
+
+
+def _check_size(folder: Path, files: set[Path]) -> None:
+    sizes = {path: (folder / path).lstat().st_size for path in files}
+    if sum(sizes.values()) > MAX_BYTES:
+        remedy = f"keep large files such as {max(sizes, key=sizes.__getitem__)} in the silos or in object storage"
+        raise CliError(f"the image would get more than {MAX_BYTES >> 30} GiB from {folder}; {remedy}")
 
 
 def _choose(folder: Path, candidates: Sequence[Path], own: Sequence[Rule], copied: Sequence[Parts]) -> set[Path]:

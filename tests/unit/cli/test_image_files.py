@@ -57,6 +57,17 @@ def added_files(folder: Path) -> set[str]:
     return paths - {"Containerfile", "client.py"}
 
 
+def test_a_folder_with_too_many_files_is_refused_unless_they_are_excluded(
+    job: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("umbel.images.selection.MAX_ENTRIES", 30)
+    write(job, *(f"scans/{number}.dcm" for number in range(30)))
+    with pytest.raises(CliError, match=r"has more than 30 files; add a line like scans to \.dockerignore"):
+        select(job)
+    write(job, ".dockerignore", text="scans\n")
+    assert not added_files(job)
+
+
 def set_sample(folder: Path, sample: str) -> None:
     manifest = folder / "job.yaml"
     manifest.write_text(manifest.read_text().replace("client: client:app", f"script: client.py\n    sample: {sample}"))
