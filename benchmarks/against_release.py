@@ -35,7 +35,7 @@ ONE_AFTER_THE_OTHER = ("2x800",)  # one version needs 9 GB of memory
 TIMED = """
 import os, resource, time
 os.sched_setaffinity(0, [min(os.sched_getaffinity(0))])
-from umbel.imports import without_collection  # the path that all versions have
+from umbel.common.imports import without_collection
 with without_collection():
     from umbel.cli.main import main
     from umbel.simulation.simulator import Simulator

@@ -3,7 +3,7 @@
 fields of the kinds, values of the charts, and metrics. What is gone has a minus, and what is new a plus. Exit status 1:
 something is gone.
 
-git worktree add ../released 4c7f213
+git worktree add ../released 547be614
 .venv/bin/python hack/surface.py ../released .
 
 Two options compare what an administrator sees instead. Something new may break a promise there too, so each difference
@@ -145,7 +145,7 @@ def commands() -> Iterator[str]:
 
 
 def options(path: str, command: click.Command) -> Iterator[str]:
-    from umbel.cli.errors import CliError
+    from umbel.errors import CliError
 
     yield path
     for parameter in command.params:

@@ -7,10 +7,7 @@ To read the code, start with `sdk` for the user-facing API, or with `rounds` for
 from __future__ import annotations
 
 import importlib
-import sys
 from typing import TYPE_CHECKING, Any
-
-from umbel.moved import Aliases
 
 if TYPE_CHECKING:
     from umbel import flower as flower
@@ -53,8 +50,6 @@ if TYPE_CHECKING:
     from umbel.tables.dataframe import read_table as read_table
 
 __version__: str
-
-sys.meta_path.insert(0, Aliases())
 
 _WHERE = {
     **dict.fromkeys(("Buffer", "Client", "Evaluation", "Unsupported", "Update", "buffer"), "umbel.sdk.api"),

@@ -234,7 +234,8 @@ def test_a_fault_of_the_supervisor_reaches_the_caller() -> None:
 
 
 def test_nobody_outlives_a_killed_supervisor(tmp_path: Path) -> None:
-    child = "from umbel.common import lifeline; lifeline.hold(); print('up', flush=True); import signal; signal.pause()"
+    child = "from umbel.common.processes import lifeline; lifeline.hold(); print('up', flush=True)"
+    child += "; import signal; signal.pause()"
     (tmp_path / "child.py").write_text(child)
     parent = """
 import asyncio

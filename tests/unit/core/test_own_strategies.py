@@ -29,7 +29,7 @@ class Stepping(umbel.Client):
 app = Stepping()
 """
 HEAD = """import umbel
-from umbel.aggregation.strategies.fedavg import FedAvg
+from umbel.algorithms.fedavg import FedAvg
 from umbel.aggregation.strategy import Admission, StrategyError
 from umbel.algorithms.robust import Median
 """

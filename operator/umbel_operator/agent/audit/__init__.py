@@ -2,7 +2,3 @@
 
 Start with `entries`.
 """
-
-from umbel_operator.agent.audit.log import Audit
-
-__all__ = ["Audit"]  # its import path in 0.4.0

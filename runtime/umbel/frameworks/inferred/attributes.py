@@ -9,6 +9,7 @@ The same goes for a flag that the first training sets, which may say what this p
 from __future__ import annotations
 
 import contextlib
+import io
 import pickle
 import sys
 from collections import deque
@@ -17,6 +18,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from umbel.frameworks.inferred import stored_pickles
 from umbel.frameworks.inferred.carried_values import CarriedValues
 from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark
@@ -99,7 +101,7 @@ class Attributes(CarriedValues):
         return pickle.dumps(plain) if plain and not self._obstacle else b""
 
     def write(self, data: bytes) -> None:
-        values = self._initial | (pickle.loads(data) if data else {})  # noqa: S301 (the silo has written them)
+        values = self._initial | (stored_pickles.load(io.BytesIO(data)) if data else {})
         for path, table, name in self._places(() if self._obstacle else values):
             self._initial.setdefault(path, table.pop(name, ABSENT))
             if values[path] is not ABSENT:

@@ -10,6 +10,8 @@ from typing import Any
 
 import torch
 
+from umbel.frameworks.inferred import stored_pickles
+
 
 def to_bytes(value: object) -> bytes:
     file = io.BytesIO()
@@ -18,4 +20,4 @@ def to_bytes(value: object) -> bytes:
 
 
 def from_bytes(data: Any) -> Any:
-    return torch.load(io.BytesIO(data), map_location="cpu", weights_only=False)
+    return torch.load(io.BytesIO(data), map_location="cpu", pickle_module=stored_pickles, weights_only=False)

@@ -11,6 +11,7 @@ from typing import Any
 import numpy as np
 import torch
 
+from umbel.frameworks.inferred import stored_pickles
 from umbel.frameworks.inferred.attributes import NUMBERS
 from umbel.frameworks.inferred.carried_values import CarriedValues
 from umbel.frameworks.inferred.pickling import to_bytes
@@ -58,7 +59,7 @@ class DeclaredValues(CarriedValues):
         return to_bytes((self._labels, values))
 
     def write(self, data: bytes) -> None:
-        labels, values = torch.load(io.BytesIO(data or self._initial), weights_only=False)
+        labels, values = torch.load(io.BytesIO(data or self._initial), pickle_module=stored_pickles, weights_only=False)
         if labels != self._labels:
             raise Unsupported(f"keep has {self._labels}, but the silo has saved {labels}; undo that or start a new job")
         for declared, (has_state, value) in zip(self._declared, values, strict=True):
