@@ -190,14 +190,8 @@ test-oldest: system-programs .venv/.frameworks  ## version-dependent API tests o
 test-frameworks:  ## test-smoke, test-released, and test-jobs to test-adapters; needs 7 GB, but no root
 	@hack/make-each test-smoke test-released $(FRAMEWORK_SUITES)
 
-# Release 0.4.0 let PASSES choose among these.
-PASS_rest := test-api test-slurm test-journeys
-PASS_serial := test-monitoring
-PASS_cluster := test-pods test-torch-pods test-cluster test-install test-demo
-suites_of = $(or $(PASS_$(1)),$(error there is no pass "$(1)"; say cluster, serial or rest, or run a suite's own target))
-
 test-system:  ## the suites from test-api to test-demo; needs root, and asks before installing packages
-	@hack/make-each $(or $(foreach pass,$(PASSES),$(call suites_of,$(pass))),$(SYSTEM_SUITES))
+	@hack/make-each $(SYSTEM_SUITES)
 
 test-fast: .venv/.test  ## the in-process tests of `make test`
 	$(PYTEST) $(PARALLEL) $(call except,$(SLOW)) -m "$(LIGHT) and not process"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Mapping
 from typing import Any
 
@@ -13,7 +12,7 @@ from umbel.analytics.rows import find_uncollected_columns, select_batches, step_
 from umbel.analytics.suppression import suppress_if_small
 from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival, Trees
 from umbel.manifest.thresholds import counts_small_silos, silo_minimum
-from umbel.sdk.questions import ProgramContext, ProgramError, QuestionContext, Silos, SilosRefused, question
+from umbel.sdk.questions import ProgramContext, ProgramError, QuestionContext, Silos, question
 from umbel.tables.table import table_of
 
 
@@ -47,22 +46,14 @@ def summarize_basis(
 def ask_why_absent(
     silos: Silos, ctx: ProgramContext, index: int, taking_part: int
 ) -> tuple[dict[str, Any], dict[str, Any]]:
-    """Returns ``notCollected`` for the result, and the sum of `filtered_rows`. Both are empty if no silo is absent.
-
-    ``notCollected`` is None if it is not known.
-    """
+    """Returns ``notCollected`` for the result, and the sum of `filtered_rows`. Both are empty if all take part."""
     if taking_part == len(silos):
         return {}, {}
-    not_collected: dict[str, Any] = {"notCollected": None}
-    all_silos = {}
-    with contextlib.suppress(SilosRefused):  # silos of Umbel 0.3 do not know the question
-        sums = silos.sum("not_collected", step=index)
-        names = sorted((ctx.analysis or {})["columns"])
-        columns = [name for name, absent in zip(names, sums["columns"], strict=True) if absent]
-        not_collected = {"notCollected": {"silos": int(sums["silos"]), "columns": columns}} if columns else {}
-    with contextlib.suppress(SilosRefused):  # and those of Umbel 0.2 do not know this one
-        all_silos = silos.sum("filtered_rows", step=index)
-    return not_collected, all_silos
+    sums = silos.sum("not_collected", step=index)
+    names = sorted((ctx.analysis or {})["columns"])
+    columns = [name for name, absent in zip(names, sums["columns"], strict=True) if absent]
+    not_collected = {"notCollected": {"silos": int(sums["silos"]), "columns": columns}} if columns else {}
+    return not_collected, silos.sum("filtered_rows", step=index)
 
 
 def check_enough(

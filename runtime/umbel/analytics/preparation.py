@@ -17,7 +17,7 @@ from umbel.manifest.fields.prepare import Prepare
 from umbel.manifest.merging import PREPARATION_KEY
 from umbel.manifest.preparation import settings_in
 from umbel.sdk.data_names import names_in
-from umbel.sdk.questions import ProgramContext, ProgramError, QuestionContext, Refusal, Silos, SilosRefused, question
+from umbel.sdk.questions import ProgramContext, ProgramError, QuestionContext, Refusal, Silos, question
 
 if TYPE_CHECKING:
     from umbel.analytics.headcount import Headcount
@@ -58,7 +58,7 @@ class PreparationQuestions:
 
     @question
     def class_persons(self, ctx: QuestionContext) -> dict[str, Any]:
-        """Counts the persons of each class. It is a question of its own, since silos of Umbel 0.4 cannot answer it."""
+        """Counts the persons of each class."""
         return {"counts": _count_classes(ctx)[1]}
 
     @question
@@ -120,12 +120,7 @@ def _scaling(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
 
 def _class_counts(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
     counts = silos.sum("classes")["counts"]
-    persons = counts  # if a silo is too old to count them
-    try:
-        persons = silos.sum("class_persons")["counts"]
-    except SilosRefused as error:
-        if any(refusal.reason != "UnknownQuestion" for refusal in error.refusals.values()):
-            raise
+    persons = silos.sum("class_persons")["counts"]
     for name, rows, count in zip(names_in(ctx.config).classes, counts, persons, strict=True):
         if count < ctx.min_examples:
             unit = "examples" if rows < ctx.min_examples else "persons"

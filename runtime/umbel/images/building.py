@@ -122,12 +122,6 @@ def _digest_inputs(manifest: Path, job: FederatedJob, selection: Selection, sett
 
 def _find_or_write_recipe(folder: Path) -> Path:
     if found := recipe.find(folder):
-        if recipe.is_earlier_template(found):
-            _warn(
-                f"{found} is the template of an earlier release, with which each edit sends all pretrained weights "
-                "and files again; move or delete it, build again to get the new template, and then reapply your own "
-                "edits"
-            )
         return found
     try:
         written = recipe.write(folder)

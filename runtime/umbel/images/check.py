@@ -149,7 +149,7 @@ def try_initial(builder: Builder, image: str, job: FederatedJob) -> ImageMeasure
     if code_fault:
         remedy = "a pod is offline, read-only and not root, so put what the code needs into the image, outside /tmp"
         raise CodeFailed(f"{image} would fail in a pod: {code_fault}; {remedy}")
-    remedy = f"check that `{builder.program} run` works here, and that the base is Umbel's client image 0.2 or later"
+    remedy = f"check that `{builder.program} run` works here, and that the base is Umbel's client image"
     raise CliError(f"{image} cannot be tested: {last_line(done.stderr)}; {remedy}, or use --no-check")
 
 
@@ -157,8 +157,7 @@ def measurement(printed: str) -> ImageMeasurement:
     """Reads the output of `umbel.images.probe`."""
     result = ImageFacts(*json.loads(last_line(printed)))
     lines = [line.removeprefix(LAYOUT) for line in printed.splitlines() if line.startswith(LAYOUT)]
-    # An image of 0.2.0 reports only the model's size. Counting it as float32 gives a lower bound for half precision.
-    tensors = json.loads(lines[-1]) if lines else [("all", "F32", [result.size // 4], False)]
+    tensors = json.loads(lines[-1]) if lines else []
     specs = [(name, NAMES[code], tuple(shape), buffer) for name, code, shape, buffer in tensors]
     layout = Layout.build(specs) if result.size else None
     sizes = [int(line.removeprefix(CHECKPOINTED)) for line in printed.splitlines() if line.startswith(CHECKPOINTED)]

@@ -181,7 +181,7 @@ class CodeLayerBuild:
         return folders - {"."} == foundation.folders.keys()
 
     def _list_image(self) -> Contents | None:
-        """Returns None if the image cannot list its contents, as on the client image of an earlier release."""
+        """Returns None if the image cannot list its contents."""
         done = self.builder.run(self.image, ["python", "-m", "umbel.images.contents"])
         try:
             return None if done.returncode else Contents(*json.loads(last_line(done.stdout)))

@@ -2,11 +2,9 @@
 
 APP is a JSON list with the arguments of `umbel.client.initial`. If it is empty, nothing is done. A job with a program
 has no `initial`: then APP is `PROGRAM`, its client and its program, which are imported. The last line on stdout is a
-`ImageFacts`, as a JSON list. The line before it has `LAYOUT` and the shared tensors, if there is a model. It is a line
-of its own because `umbel build` 0.2.0 expects exactly three numbers in the last one.
+`ImageFacts`, as a JSON list. The line before it has `LAYOUT` and the shared tensors, if there is a model.
 
-With `STAGE` after APP, it also sorts the files into layers; see `staging`. An older base image ignores that word, and
-so still builds a working image.
+With `STAGE` after APP, it also sorts the files into layers; see `staging`.
 """
 
 from __future__ import annotations

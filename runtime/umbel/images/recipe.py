@@ -58,11 +58,6 @@ def is_template(containerfile: Path) -> bool:
     return containerfile.read_bytes() == _template(Path(FILES[0]))
 
 
-def is_earlier_template(containerfile: Path) -> bool:
-    """Whether it is the template of 0.2.0 to 0.7.0, also with edits. That had code and weights in one layer."""
-    return _has_line(containerfile, r"RUN mkdir -p /opt/weights && python -m umbel\.images\.probe ")
-
-
 def list_bases(containerfile: Path, arguments: Mapping[str, str]) -> list[str]:
     """Returns the images that the Containerfile's stages start from, given these build arguments.
 

@@ -57,13 +57,6 @@ def test_each_reason_for_sitting_out_is_given(tmp_path):
     assert "minCohort is 4; 1 of the silos has not collected cost, so remove that from the step" in report
 
 
-def test_with_a_silo_of_an_earlier_release_both_reasons_are_possible(tmp_path):
-    class Earlier(type(analytics.app)):
-        not_collected = None
-
-    assert "had fewer than 15 usable rows, or had not collected a column." in lacking_and_small(tmp_path, Earlier())
-
-
 def test_the_hint_names_no_other_variable(tmp_path):
     (path := tmp_path / "t.csv").write_text("weight,apgar1\n3300,7\n")
     with pytest.raises(TableError, match="list it in `notCollected`") as caught:

@@ -178,14 +178,15 @@ def test_requirements_come_before_pyproject(tmp_path: Path) -> None:
 def test_a_model_that_is_too_large_for_the_server(job: Path) -> None:
     """Without the spool, the server holds five times a large float32 model."""
 
-    def warnings(printed: str) -> str:
+    def warnings(peak: int, values: int, dtype: str = "F32") -> str:
+        size = values * {"F32": 4, "BF16": 2}[dtype]
+        printed = f'layout: [["w", "{dtype}", [{values}], false]]\n{[peak, values, size]}'
         return "\n".join(check.size_warnings(load(job), check.measurement(printed)))
 
-    assert warnings(str([1 << 30, 1 << 27, 1 << 29])) == ""
-    assert "memory: the job needs about 5.2Gi, but has 4Gi; raise it to 7Gi" in warnings(str([0, 1 << 28, 1 << 30]))
-    assert "has 4Gi" in warnings(str([5 << 30, 1, 4])), "frozen weights count in `initial`"
-    half = f'layout: [["w", "BF16", [{1 << 29}], false]]\n{[0, 1 << 29, 1 << 30]}'
-    assert "the job needs about 9.2Gi" in warnings(half)
+    assert warnings(1 << 30, 1 << 27) == ""
+    assert "memory: the job needs about 5.2Gi, but has 4Gi; raise it to 7Gi" in warnings(0, 1 << 28)
+    assert "has 4Gi" in warnings(5 << 30, 1), "frozen weights count in `initial`"
+    assert "the job needs about 9.2Gi" in warnings(0, 1 << 29, "BF16")
 
 
 def test_the_image_of_a_program_is_checked_by_importing_it(
@@ -686,18 +687,6 @@ def test_a_file_of_torch_hub_is_reused_only_if_its_name_has_its_digest(tmp_path:
     assert staging.download_weights(initial, tmp_path) == 0
     assert {path.name: path.read_bytes() for path in cache.iterdir()} == online
     assert fetched == ["net-20260101.pth", "weights.pth"]
-
-
-def test_an_earlier_template_stays_and_the_new_one_is_offered(job: Path, tmp_path: Path, capsys) -> None:
-    install_docker(tmp_path, DOCKER)
-    assert run(["build", str(job), "--base=base"]) == 0
-    assert "earlier release" not in capsys.readouterr().err
-    line = 'RUN mkdir -p /opt/weights && python -m umbel.images.probe "$UMBEL_APP" && chmod -R a+rX /app /opt/weights'
-    earlier = f"ARG BASE=umbel-client\nFROM ${{BASE}}\nCOPY . /app/\n{line}\n"
-    job.with_name("Containerfile").write_text(earlier)
-    assert run(["build", str(job), "--base=base"]) == 0
-    assert "move or delete it, build again" in capsys.readouterr().err
-    assert job.with_name("Containerfile").read_text() == earlier
 
 
 # ---- The base

@@ -47,7 +47,6 @@ class OutcomeCheck(ModelCheck):
         binary = _with_two_values(self._products(POOLED, self._columns[:-1]))
         if not binary:
             return
-        # An older silo would answer `model_products` as if it had no events. It refuses this question instead.
         columns = [0, *binary]
         sums = self._silos.sum("event_products", step=self._index, centres=self._centers, basis=self._columns[columns])
         found, terms = self._exposure(ABOVE, columns, sums["products"])

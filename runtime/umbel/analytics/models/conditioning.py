@@ -27,7 +27,7 @@ def first_iterate(
 ) -> tuple[Iterate, Parameters]:
     """Returns the starting point of Newton's method, and the parameters with the basis in which the model is fitted.
 
-    The basis changes only for a model that cannot be fitted otherwise, because silos on Umbel 0.2 do not accept one.
+    The basis changes only for a model that cannot be fitted otherwise.
 
     Args:
         start: Asks the silos for the derivatives in the basis of its argument.

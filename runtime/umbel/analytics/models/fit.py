@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import math
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -15,7 +14,7 @@ from umbel.analytics.models.prediction import build_predictor, fitted_model
 from umbel.analytics.rows import Floats, check_array, step_of
 from umbel.analytics.suppression import Counts
 from umbel.manifest.fields.analysis import Glm
-from umbel.sdk.questions import QuestionContext, Refusal, Silos, SilosRefused, question
+from umbel.sdk.questions import QuestionContext, Refusal, Silos, question
 
 FIRST_BINS = 64
 PARTS = 8
@@ -39,19 +38,17 @@ def measure_fit(
     fit: dict[str, Any] = {}
     deviance = result["deviance"]
     rows = result["rows"]
-    likelihood = None
-    with contextlib.suppress(SilosRefused):  # silos of Umbel 0.2 do not know this question
-        if model.family == "Gaussian":
-            likelihood = -rows / 2 * (math.log(2 * math.pi * deviance / rows) + 1) if deviance > 0 else None
-            center = mean if _fits_a_constant(model) else 0.0
-            squares = silos.sum("glm_constants", step=index, mean=center)["total"]
-            if squares > 0:
-                fit["rSquared"] = 1 - deviance / squares
-        elif model.family == "Poisson" and not model.step.weights:
-            # The deviance is twice the distance from the saturated model.
-            likelihood = silos.sum("glm_constants", step=index, mean=mean)["total"] - deviance / 2
-        else:
-            likelihood = -deviance / 2
+    if model.family == "Gaussian":
+        likelihood = -rows / 2 * (math.log(2 * math.pi * deviance / rows) + 1) if deviance > 0 else None
+        center = mean if _fits_a_constant(model) else 0.0
+        squares = silos.sum("glm_constants", step=index, mean=center)["total"]
+        if squares > 0:
+            fit["rSquared"] = 1 - deviance / squares
+    elif model.family == "Poisson" and not model.step.weights:
+        # The deviance is twice the distance from the saturated model.
+        likelihood = silos.sum("glm_constants", step=index, mean=mean)["total"] - deviance / 2
+    else:
+        likelihood = -deviance / 2
     if model.step.auc:
         fitted = fitted_model(model.analysis, model.step, result)
         fit |= _estimate_auc(

@@ -35,7 +35,7 @@ from umbel.analytics.rounded.questions import ANY, NOT_ONE, NOT_ZERO
 from umbel.analytics.rounding_bounds import bound_exact_statistic, is_rounded
 from umbel.analytics.suppression import Counts
 from umbel.manifest.fields.analysis import Analysis, Glm, Survival
-from umbel.sdk.questions import ProgramContext, Silos, SilosRefused, is_new_job
+from umbel.sdk.questions import ProgramContext, Silos, is_new_job
 
 HIDDEN = dict.fromkeys(("estimate", "standardError", "z", "p", "low", "high", "step"))
 
@@ -100,13 +100,10 @@ def cox(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step:
 def _ask_concordance(
     silos: Silos, index: int, design: Design, model: Mapping[str, Any], min_cohort: int
 ) -> dict[str, float]:
-    """Returns Harrell's C of a fitted Cox model, or nothing if a silo refuses, or too few have a comparable pair."""
+    """Returns Harrell's C of a fitted Cox model, or nothing if too few silos have a comparable pair."""
     estimates = {row["term"]: row["estimate"] for row in model["coefficients"]}
     coefficients = np.array([estimates.get(name, 0.0) for name in design.names])
-    try:
-        pairs = silos.sum("cox_concordance", step=index, coefficients=coefficients)
-    except SilosRefused:  # silos of Umbel 0.6 do not know the question
-        return {}
+    pairs = silos.sum("cox_concordance", step=index, coefficients=coefficients)
     return {"concordance": float(pairs["concordant"] / pairs["comparable"])} if pairs["silos"] >= min_cohort else {}
 
 

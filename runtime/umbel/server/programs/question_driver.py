@@ -151,7 +151,7 @@ class QuestionDriver:
     def _note(self, silo: str, answer: Answer | Refusal, failure: Failure | None) -> None:
         silos = self._sessions.silos
         if isinstance(answer, Refusal) and answer.reason == "UnknownQuestion":
-            silos.refused(silo, failure or Failure(CODE))  # a program may expect that of an earlier release, and go on
+            silos.refused(silo, failure or Failure(CODE))  # a program may catch the refusal, and go on
             return
         if isinstance(answer, Refusal) and (failure or answer.reason in BY_CODE):
             silos.failed(silo, QUESTION, failure or Failure(CODE))
