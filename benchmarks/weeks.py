@@ -41,7 +41,6 @@ def main() -> None:
         "that train again": weeks.Study(keeps_work=False),
         "that keep their work": weeks.Study(),
         "that keep their work, with a timeout of 5.5 hours": weeks.Study(timeout=5.5 * weeks.HOUR),
-        "with DP-SGD, of release 0.6.0": weeks.Study(**private, repeats_for_free=False),
         "with DP-SGD": weeks.Study(**private),
     }
     print("| clients | hours of training lost | missing updates | rounds without the largest silo | days | rounds |")

@@ -48,9 +48,6 @@ site: {}
   #   name, or Hub to rely on the hub's CA. Requires secureAggregation. Default: Hub.
   # policy.privacy.declaredLoss: Require that a job with DP-SGD has a client from umbel.torch.federate_loss, where
   #   Umbel runs the training loop. Default: false
-  # policy.privacy.allowOldEncoding: Allow secure aggregation with a server or silos of Umbel 0.2. Their encoding of
-  #   metrics and answers reveals more than the sum. With `peers`, it is also needed to send metrics in a job with
-  #   Umbel 0.3. Default: false
   # datasets: The silo's datasets by name, at most 256. An empty entry, {}, declares only the name.
   # datasets.NAME.volumeClaim: PersistentVolumeClaim in the agent's namespace. Pods mount it read-only at /data.
   # datasets.NAME.subPath: Folder or file in that volume. Default: the whole volume.

@@ -25,10 +25,10 @@ LOADING = {  # heading -> what the block leaves
     "NumPy": "parameters",
 }
 CLIENTS = {
-    "PyTorch": "tests/released/dbb244ad/frameworks/torch.py",
+    "PyTorch": "tests/released/547be614/frameworks/torch.py",
     "scikit-learn": "examples/frameworks/sklearn/client.py",
-    "JAX": "tests/released/dbb244ad/frameworks/jax.py",
-    "Keras": "tests/released/dbb244ad/frameworks/keras.py",
+    "JAX": "tests/released/547be614/frameworks/jax.py",
+    "Keras": "tests/released/547be614/frameworks/keras.py",
     "NumPy": "examples/frameworks/numpy/client.py",
 }
 EXAMPLES = {"PyTorch": "torch", "scikit-learn": "sklearn", "JAX": "jax", "Keras": "keras", "NumPy": "numpy"}

@@ -104,7 +104,7 @@ class MaskedDeployment(Deployment):
             for answer in self.accepted:
                 answer.reports &= answer.silo != name  # metrics are summed later, and were only in its memory
         self.mail = deque(it for it in self.mail if it[0] != name)
-        self.masks.joined(name, self.protections[name].features)
+        self.masks.joined(name)
         super().connect(name, restart=restart)
 
     def perform(self, action: do.SendTask, task: pb.Task, cut: int | None = None):

@@ -8,7 +8,7 @@ from pathlib import Path
 import yaml
 from process import harness
 
-from .mixed import JOB, NAMESPACE, Federation, read_status
+from .mixed import JOB, NAMESPACE, Federation
 
 SILOS = ("a", "b", "c")
 CLIENT = """
@@ -35,18 +35,13 @@ MEAN = (1 + 511**2 + 512**2) / 1024
 
 
 class Masked(Federation):
-    """``allowing``: the silos that accept the old encoding."""
-
-    allowing = ""
-
     def _start(self, name: str, *options: str | Path) -> None:
         terms = () if name == "server" else ("--privacy", self._clients / "job.yaml")
-        if (table := self._folder / f"{name}.csv").exists():
-            terms = (*terms, "--data", table)
-        super()._start(name, *options, *terms, *["--allow-old-encoding"] * (name in self.allowing))
+        super()._start(name, *options, *terms)
 
-    def status(self) -> dict:
-        return read_status(self._endpoints()["admin"], self._observer)
+    def restart(self, silo: str) -> None:
+        self._started[silo].wait()
+        self._start_silo(silo)
 
     def wait_for(self, silo: str, text: str) -> None:
         harness.wait_for(lambda: text in (self._folder / f"{silo}.log").read_text(), f"{silo} to say: {text}")
@@ -56,9 +51,8 @@ def start(
     processes: harness.Processes,
     folder: Path,
     runtimes: Mapping[str, Path | None],
-    allowing: str,
     buffer: bool = False,
-    **program,
+    **changes,
 ) -> Masked:
     training = {
         "app": {"client": "client:app", "config": {"buffer": buffer}},
@@ -66,12 +60,11 @@ def start(
         "evaluation": {"everyRounds": 0},
     }
     spec = {"privacy": {"secureAggregation": "Everyone"}, "silos": [{"name": it, "dataset": it} for it in SILOS]}
-    spec |= program or training
+    spec |= training | changes
     job = {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "spec": spec}
     (folder / "job.yaml").write_text(yaml.safe_dump(job | {"metadata": {"name": JOB, "namespace": NAMESPACE}}))
     (folder / "client.py").write_text(CLIENT)
     federation = Masked(processes, folder, folder, runtimes)
-    federation.allowing = allowing
     federation.start()
     federation.join()
     return federation

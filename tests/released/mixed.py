@@ -70,13 +70,16 @@ class Federation:
 
     def join(self) -> None:
         """Start the silos, once the server is ready."""
-        datasets = {silo["name"]: silo["dataset"] for silo in self._job["spec"]["silos"]}
         for silo in self._silos:
-            self._start(
-                silo,
-                *("--server", self._endpoints()["federation"], "--server-name", SERVER_NAME),
-                *("--client", self._job["spec"]["app"]["client"], "--silo", silo, "--dataset", datasets[silo]),
-            )
+            self._start_silo(silo)
+
+    def _start_silo(self, silo: str) -> None:
+        datasets = {entry["name"]: entry["dataset"] for entry in self._job["spec"]["silos"]}
+        self._start(
+            silo,
+            *("--server", self._endpoints()["federation"], "--server-name", SERVER_NAME),
+            *("--client", self._job["spec"]["app"]["client"], "--silo", silo, "--dataset", datasets[silo]),
+        )
 
     def _start(self, name: str, *options: str | Path) -> None:
         runtime = self._runtimes[name]

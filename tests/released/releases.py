@@ -1,6 +1,7 @@
 """What was released so far. Each release has a folder here, named after its commit, with files as they were written for
 it. The tests beside the folders play all of them with today's product. A new release adds a folder, and its name to
-`COMMITS`. No folder is taken away, and no file in one is changed to suit the product.
+`COMMITS`. Stored data stays for every release, and is never changed to suit the product. Programs, commands and chart
+values are kept only for the releases in `SUPPORTED`.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ COMMITS = (
     *("d298d924", "53a4aca3", "b9f42743", "8bcd2e04", "d4062b39", "547be614"),
 )
 RELEASES = [HERE / commit for commit in COMMITS]
+SUPPORTED = RELEASES[COMMITS.index("547be614") :]  # from 0.10.0 on
 
 
 def files(pattern: str) -> pytest.MarkDecorator:
@@ -32,13 +34,8 @@ def files(pattern: str) -> pytest.MarkDecorator:
 
 
 def each() -> pytest.MarkDecorator:
-    """Run a test once for every release, with its folder as the argument ``release``."""
-    return pytest.mark.parametrize("release", RELEASES, ids=lambda folder: folder.name)
-
-
-def clients_of(release: Path) -> Path:
-    """Returns the folder of clients that were written for a release, or else for the last one before it."""
-    return release / "clients" if (release / "clients").exists() else clients_of(RELEASES[RELEASES.index(release) - 1])
+    """Run a test once for every supported release, with its folder as the argument ``release``."""
+    return pytest.mark.parametrize("release", SUPPORTED, ids=lambda folder: folder.name)
 
 
 def taken_from(release: Path, part: str, folder: Path) -> Path:

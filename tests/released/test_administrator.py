@@ -1,4 +1,4 @@
-"""What an administrator sees differs from each of the last two releases only as `intended.yaml` says."""
+"""What an administrator sees differs from each supported release only as `intended.yaml` says."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ import pytest
 import yaml
 from umbel_cluster import tools
 
-from .releases import HERE, RELEASES, taken_from
+from .releases import HERE, SUPPORTED, taken_from
 
 ROOT = HERE.parents[1]
 INTENDED = yaml.safe_load((HERE / "intended.yaml").read_text())
 
-pytestmark = [pytest.mark.process, pytest.mark.parametrize("release", RELEASES[-2:], ids=lambda folder: folder.name)]
+pytestmark = [pytest.mark.process, pytest.mark.parametrize("release", SUPPORTED, ids=lambda folder: folder.name)]
 
 
 def compare(subject: str, release: Path, folder: Path) -> None:

@@ -1,4 +1,4 @@
-"""Today's exports load with the code from the model cards of earlier releases.
+"""Today's exports load with the code from the model cards of supported releases.
 
 A release's cards.yaml has the lines that its own export wrote for each model of `card_models`.
 """
@@ -11,21 +11,20 @@ import numpy as np
 import pytest
 import torch
 import yaml
+from safetensors.torch import load_file
 
 from . import card_models
 from .card_models import MODELS, export_untrained, read_weights
-from .releases import HERE, RELEASES
+from .releases import SUPPORTED
 
 pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("ignore:__array__ implementation")]  # Keras' own
 
-WITH_EXPORT = RELEASES[RELEASES.index(HERE / "b9f42743") :]
 CARDS = {
     (release.name, name): code
-    for release in WITH_EXPORT
+    for release in SUPPORTED
     for name, code in yaml.safe_load((release / "cards.yaml").read_text()).items()
 }
-# No file can serve both releases' cards. The default is that of 0.8.0.
-NEEDS_OPTION = {("b9f42743", "other keys"), ("b9f42743", "strictly tied")}
+NEEDS_OPTION = {"other keys", "strictly tied"}  # no file can serve both their own format and `load_state_dict`
 
 
 @pytest.mark.parametrize(("release", "name"), CARDS)
@@ -33,24 +32,23 @@ def test_the_card_loads_the_trained_weights(release: str, name: str, tmp_path: P
     monkeypatch.setenv("KERAS_BACKEND", "jax")
     torch.manual_seed(1)
     trained = read_weights(MODELS[name]())
-    export_untrained(name, trained, tmp_path / "served", state_dict=(release, name) in NEEDS_OPTION)
+    export_untrained(name, trained, tmp_path / "served")
     untrained = {"model": MODELS[name](), "base": card_models.make_base()}
     variables = {**vars(card_models), **untrained, "folder": str(tmp_path / "served")}
     exec(CARDS[release, name], variables)
-    has_only_arrays = (release, name) == ("b9f42743", "sklearn")
-    np.testing.assert_equal(variables["parameters"] if has_only_arrays else read_weights(variables["model"]), trained)
+    np.testing.assert_equal(read_weights(variables["model"]), trained)
 
 
 @pytest.mark.parametrize("name", ["tied", "strictly tied", "other keys", "other file"])
 def test_only_a_card_with_conflicting_keys_names_the_option(name: str, tmp_path: Path) -> None:
     saved = export_untrained(name, read_weights(MODELS[name]()), tmp_path / "served")
-    assert ("--state-dict" in saved.advice) == (("b9f42743", name) in NEEDS_OPTION)
+    assert ("--state-dict" in saved.advice) == (name in NEEDS_OPTION)
 
 
-@pytest.mark.parametrize("name", ["transformers", "peft"])
-def test_the_option_gives_any_module_the_plain_format(name: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("name", ["tied", "strictly tied", "other keys", "other file", "transformers", "peft"])
+def test_any_module_can_be_loaded_by_its_state_dict(name: str, tmp_path: Path) -> None:
     trained = read_weights(MODELS[name]())
-    export_untrained(name, trained, tmp_path / "served", state_dict=True)
+    export_untrained(name, trained, tmp_path / "served", state_dict=name not in ("tied", "other file"))
     model = MODELS[name]()
-    exec(CARDS["b9f42743", "plain"], {"model": model, "folder": tmp_path / "served"})
+    model.load_state_dict(load_file(tmp_path / "served/model.safetensors"))
     np.testing.assert_equal(read_weights(model), trained)

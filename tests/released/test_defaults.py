@@ -1,4 +1,4 @@
-"""Some defaults changed in 0.5. What 0.4.0 has begun keeps its values, and masked sums never mix two rules."""
+"""Some defaults changed in 0.5. What 0.4.0 has begun keeps its values."""
 
 from __future__ import annotations
 
@@ -7,27 +7,22 @@ import json
 import os
 import subprocess
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 from manifests import job_manifest, silo_entries
-from process import harness
 from safetensors.numpy import load_file
 from unit.operator.hub.world import World, started
 
-from umbel.job import load, parse, resolve
-from umbel.manifest.migration import DEFAULTS_OF_0_10, migrate
+from umbel.job import load
 from umbel.server.storage.checkpoint_store import stored_settings
 from umbel_operator.agent.decisions.series import read_series
 from umbel_operator.agent.values import federatedclient
 from umbel_operator.agent.values.request import ApprovalRequest, request_of
-from umbel_operator.hub.manifests.common import resolved_manifest
 from umbel_operator.hub.observed import key
-from umbel_operator.hub.planning.versions import image_too_old
 
-from .masked_job import CLIENT, MEAN, SILOS, start
+from .masked_job import CLIENT, MEAN, SILOS
 from .releases import taken_from
 
 pytestmark = pytest.mark.process
@@ -136,39 +131,3 @@ def test_a_stored_run_keeps_its_momentum(old: Path, tmp_path: Path, strategy: st
     stored = stored_settings(run / "server/state/checkpoints")
     assert stored is not None
     assert "defaults" not in stored, "a server that is started by hand sees it too"
-
-
-@pytest.mark.parametrize(("strategy", "needed"), [("FedNova", "cap"), ("q-FedAvg", "clientLearningRate")])
-def test_an_old_image_refuses_a_step_that_it_lacks(old: Path, strategy: str, needed: str) -> None:
-    code = "import json, sys; from umbel.job import parse, resolve; resolve(parse(json.loads(sys.argv[1])))"
-    job = migrate(parse(manifest(strategy)), DEFAULTS_OF_0_10)
-    done = python(old, "-c", code, resolved_manifest(resolve(job)), check=False)
-    assert f"older than the hub and needs spec.strategy.parameters.{needed}" in image_too_old(done.stderr)
-
-
-@pytest.fixture
-def processes() -> Iterator[harness.Processes]:
-    with harness.processes() as running:
-        yield running
-
-
-def masked(strategy: str, **rounds: str) -> dict[str, Any]:
-    return manifest(strategy)["spec"] | {"privacy": MASKS, "rounds": {"total": 1, **rounds}}
-
-
-@pytest.mark.parametrize("older", ["server", "a"])
-@pytest.mark.parametrize("strategy", ["FedAvg", "FedNova"])
-def test_parties_with_other_defaults_are_refused(
-    old: Path, processes, tmp_path: Path, older: str, strategy: str
-) -> None:
-    runtimes = dict.fromkeys(("server", "a")) | {older: old / "runtime"}
-    start(processes, tmp_path, runtimes, "", **masked(strategy)).wait_for("a", "scale masked updates differently")
-
-
-@pytest.mark.parametrize(("older", "rule"), [("server", "AsIs"), ("a", "Rescale")])
-def test_parties_of_both_releases_follow_a_named_rule(
-    old: Path, processes, tmp_path: Path, older: str, rule: str
-) -> None:
-    runtimes = dict.fromkeys(("server", *SILOS)) | {older: old / "runtime"}
-    result = start(processes, tmp_path, runtimes, "", **masked("FedAvg", partialUpdates=rule)).result()
-    assert result.models["b"]["w"].tolist() == [MEAN]

@@ -8,6 +8,7 @@ from typing import cast
 import pytest
 import yaml
 
+from umbel.errors import UmbelError
 from umbel.job import JobError, load, resolve
 from umbel.manifest.migration import DEFAULTS_OF_0_10, migrate
 from umbel_operator.agent.settings import site
@@ -35,7 +36,12 @@ def test_manifests_start_new_jobs(file: Path) -> None:
 
 
 @files("sites/*.yaml")
-def test_site_files(file: Path) -> None:
+def test_site_files(file: Path, tmp_path: Path) -> None:
     backend = cast(site.BackendName, file.stem.partition("-")[0])
-    read = site.load(file, backend).model_dump(mode="json", by_alias=True)
-    assert kept(yaml.safe_load(file.read_text()), read)
+    given = yaml.safe_load(file.read_text())
+    if given.get("policy", {}).get("privacy", {}).pop("allowOldEncoding", False):  # the changelog has the upgrade step
+        with pytest.raises(UmbelError, match="allowOldEncoding"):
+            site.load(file, backend)
+        file = tmp_path / file.name
+        file.write_text(yaml.safe_dump(given))
+    assert kept(given, site.load(file, backend).model_dump(mode="json", by_alias=True))

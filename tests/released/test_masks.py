@@ -1,4 +1,4 @@
-"""Secure aggregation with earlier releases. The masks of 0.2.0 have no carries, and 0.3.0 has no census."""
+"""Secure aggregation between the parties of a supported release and today's."""
 
 from __future__ import annotations
 
@@ -9,14 +9,9 @@ import pytest
 from process import harness
 
 from .masked_job import MEAN, SILOS, start
-from .releases import taken_from
+from .releases import each, taken_from
 
 pytestmark = pytest.mark.process
-
-
-@pytest.fixture(scope="module")
-def old(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return taken_from(Path("7df7c50"), "runtime", tmp_path_factory.mktemp("old"))
 
 
 @pytest.fixture
@@ -25,21 +20,18 @@ def processes() -> Iterator[harness.Processes]:
         yield started
 
 
+@each()
 @pytest.mark.parametrize("older", ["server", "a"])
-def test_silos_that_allow_it_work_with_an_old_party(older: str, processes, old: Path, tmp_path: Path) -> None:
-    runtimes = dict.fromkeys(("server", *SILOS)) | {older: old}
-    result = start(processes, tmp_path, runtimes, allowing="abc".replace(older, "")).result()
+def test_updates_buffers_and_metrics_are_summed(release: Path, older: str, processes, tmp_path: Path) -> None:
+    runtimes = dict.fromkeys(("server", *SILOS)) | {older: taken_from(release, "runtime", tmp_path)}
+    federation = start(processes, tmp_path, runtimes, buffer=True)
+    for silo in SILOS:
+        harness.wait_for((tmp_path / silo / "finished").exists, f"the end of {silo}")
+    federation.restart("a")
+    federation.wait_for("a", "the final model belongs to this job")
+    result = federation.result()
     assert result.models["b"]["w"].tolist() == [MEAN]
-    assert result.history[0]["train"] == {"loss": -MEAN / 8}
-
-
-@pytest.mark.parametrize("older", ["server", "a"])
-def test_metrics_are_summed_with_a_party_that_knows_no_census(older: str, processes, tmp_path: Path) -> None:
-    (tmp_path / "old").mkdir()
-    runtimes = dict.fromkeys(("server", *SILOS)) | {older: taken_from(Path("a2fa4c27"), "runtime", tmp_path / "old")}
-    federation = start(processes, tmp_path, runtimes, allowing="")
-    assert federation.result().history[0]["train"] == {"loss": -MEAN / 8}
-    assert "Umbel 0.3 or older" in (tmp_path / "b.log").read_text()
+    assert result.history[0]["train"] == {"loss": pytest.approx(-MEAN / 8, rel=1e-3)}
 
 
 STEPPING_CLIENT = """
@@ -56,25 +48,15 @@ app = App()
 """
 
 
-@pytest.mark.parametrize("release", ["7df7c50", "8bcd2e04"])
-def test_silos_accept_the_parameters_of_an_old_server_with_scaffold(release: str, processes, tmp_path: Path) -> None:
-    (tmp_path / "old").mkdir()
+@each()
+def test_silos_accept_the_parameters_of_an_old_server_with_scaffold(release: Path, processes, tmp_path: Path) -> None:
     (tmp_path / "stepping.py").write_text(STEPPING_CLIENT)
-    runtimes = {"server": taken_from(Path(release), "runtime", tmp_path / "old"), **dict.fromkeys(SILOS)}
+    runtimes = {"server": taken_from(release, "runtime", tmp_path), **dict.fromkeys(SILOS)}
     training = {
         "app": {"client": "stepping:app", "config": {"buffer": False}},
         "strategy": {"name": "SCAFFOLD", "parameters": {"clientLearningRate": 0.5}},
         "rounds": {"total": 2},
-        "evaluation": {"everyRounds": 0},
     }
-    result = start(processes, tmp_path, runtimes, allowing="abc", **training).result()
+    result = start(processes, tmp_path, runtimes, **training).result()
     # The mean gradient is -(1 + 511 + 512), and the corrections cancel.
     assert result.models["b"]["w"].tolist() == [2 * 0.5 * 1024]
-
-
-def test_an_old_client_is_refused_for_a_model_with_buffers(processes, old: Path, tmp_path: Path) -> None:
-    start(processes, tmp_path, {"server": None, "a": old}, "", buffer=True).wait_for("a", "the model has buffers")
-
-
-def test_a_new_client_refuses_an_old_server(processes, old: Path, tmp_path: Path) -> None:
-    start(processes, tmp_path, {"server": old, "a": None}, "").wait_for("a", "--allow-old-encoding")

@@ -1,4 +1,4 @@
-"""Servers and silos are brought up to date one after the other: those of an earlier release and today's work together,
+"""Servers and silos are brought up to date one after the other: those of a supported release and today's work together,
 and what they tell and leave behind has the names that it had."""
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import yaml
 from process import harness
 
 from .mixed import Federation, Result
-from .releases import clients_of, each, taken_from
+from .releases import each, taken_from
 
 pytestmark = pytest.mark.process
 
@@ -36,7 +36,7 @@ def play(release: Path, folder: Path) -> tuple[Result, Result]:
         {"server": old, "silo-1": None, "silo-2": old, "silo-3": None},
         {"server": None, "silo-1": old, "silo-2": None, "silo-3": old},
     )
-    clients = (clients_of(release), with_declared_means(clients_of(release), folder / "upgraded"))
+    clients = (release / "clients", with_declared_means(release / "clients", folder / "upgraded"))
     with harness.processes() as processes:
         both = [Federation(processes, folder / str(n), clients[n], r) for n, r in enumerate(runtimes)]
         for federation in both:

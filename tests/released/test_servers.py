@@ -30,7 +30,7 @@ def paths(value: Any, at: str = "") -> Iterator[str]:
 
 
 @each()
-@pytest.mark.parametrize("strategy", [name for name in BUILT_IN if name != "DiLoCo"])  # which is new in 0.4.0
+@pytest.mark.parametrize("strategy", BUILT_IN)
 def test_an_earlier_job_has_only_fields_that_the_release_knows(release: Path, strategy: str) -> None:
     """``server-fields.txt`` has the fields that the operator of that release gave to its servers."""
     known = (release / "server-fields.txt").read_text().splitlines()

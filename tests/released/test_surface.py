@@ -1,14 +1,16 @@
-"""No public name, command, option, field, chart value or metric of an earlier release has gone."""
+"""No public name, command, option, field, chart value or metric of a supported release has gone unintentionally."""
 
 from __future__ import annotations
 
 import subprocess
 import sys
+from fnmatch import fnmatchcase
 from pathlib import Path
 
 import pytest
+import yaml
 
-from .releases import each, taken_from
+from .releases import HERE, each, taken_from
 
 ROOT = Path(__file__).parents[2]
 
@@ -22,6 +24,11 @@ def test_nothing_is_gone(release: Path, tmp_path: Path) -> None:
     compared = subprocess.run(
         [sys.executable, ROOT / "hack/surface.py", tmp_path, ROOT], capture_output=True, text=True, check=False
     )
-    assert compared.returncode == 0, compared.stdout + compared.stderr
-    is_new = "+ umbel.Algorithm\n" in compared.stdout
-    assert is_new == (release.name in ("4c7f213", "1e9b297")), "a name is new only for the releases that lacked it"
+    assert "Traceback" not in compared.stderr, compared.stderr
+    gone = [line for line in compared.stdout.splitlines() if line.startswith("- ")]
+    assert compared.returncode == bool(gone), compared.stdout + compared.stderr
+    intended = yaml.safe_load((HERE / "intended.yaml").read_text())[release.name]["gone"]
+    patterns = [line for difference in intended for line in difference["lines"]]
+    unintended = [line for line in gone if not any(fnmatchcase(line, pattern) for pattern in patterns)]
+    assert not unintended, "restore these, or give their reason in intended.yaml"
+    assert all(any(fnmatchcase(line, pattern) for line in gone) for pattern in patterns), "intended, but still there"

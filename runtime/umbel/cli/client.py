@@ -138,13 +138,6 @@ STOP_SECONDS = 10.0  # less than the grace period that a pod or `umbel run` give
     ),
 )
 @click.option(
-    "--allow-old-encoding",
-    is_flag=True,
-    envvar="UMBEL_ALLOW_OLD_ENCODING",
-    help="Allow secure aggregation with a server or silos of Umbel 0.2. Their encoding of metrics and "
-    "answers reveals more than the sum. Never applies to a model with buffers.",
-)
-@click.option(
     "--share-exceptions",
     is_flag=True,
     envvar=failure_report.SHARE_VARIABLE,
@@ -177,7 +170,6 @@ def client_command(
     secret_env: tuple[str, ...],
     algorithm: str,
     privacy: Path | None,
-    allow_old_encoding: bool,
     share_exceptions: bool,
     log_file: Path | None,
 ) -> int:
@@ -239,12 +231,12 @@ def client_command(
     options = ClientOptions(
         place=where,
         rank_host=rank_host,
+        old_encoding=False,
         reports=reports,
         token=token,
         stop_seconds=stop_seconds,
         guard=guard,
         rest=rest,
-        old_encoding=allow_old_encoding,
         local_ranks=ranks,
         weight=weight or 0,
         pause_after=_pause_after(),

@@ -190,7 +190,6 @@ async def _take_part(
             setup.silo,
             state,
             credentials,
-            old_encoding=options.old_encoding,
             notes_rounds=bool(options.reports),
             pod_messages=[path for path in options.reports if path == ending.MESSAGE],
             charge_job=ledger.charge if ledger else None,
@@ -346,7 +345,7 @@ async def _prepare(
         return None
     file = Path(setup.privacy)
     state = Path(setup.state)
-    protection = Protection(file, setup.silo, state, credentials, old_encoding=options.old_encoding, preparing=True)
+    protection = Protection(file, setup.silo, state, credentials, preparing=True)
     member = PreparingMember(setup, approved, connect, options.guard, protection)
     outcome = await member.until_prepared()
     return (outcome, member.job_uid) if outcome else None
@@ -359,9 +358,7 @@ async def _answer(
         raise CliError("a silo answers questions in one process; start one task, not several ranks")
 
     async def answer() -> None:
-        protection = Protection(
-            Path(setup.privacy), setup.silo, Path(setup.state), credentials, old_encoding=options.old_encoding
-        )
+        protection = Protection(Path(setup.privacy), setup.silo, Path(setup.state), credentials)
         member = AnsweringMember(AnsweringCode(setup), approved, connect, options.guard, protection)
         ending.say_ended(await member.run(), Path(setup.state), member.job_uid, options.reports)
 

@@ -46,7 +46,7 @@ class Arrival:
     """A reply that has passed the checks.
 
     Attributes:
-        buffer_values: Its floating-point buffers are values. Older clients send differences.
+        buffer_values: Its floating-point buffers are values. A client may send differences instead.
         errors: What `codecs.decode` has returned.
         batch: The array of which ``reply`` is a row, if there is one. Its rows arrive in their order.
         spooled: The reply, if it is in the spool. Then ``reply`` is empty.

@@ -80,7 +80,7 @@ class SpooledModel(GlobalModel):
 
 
 class _WithBufferValues:
-    """The `SpooledUpdate` of an older client, whose floating-point buffers are differences and are read as values.
+    """The `SpooledUpdate` of a client whose floating-point buffers are differences and are read as values.
 
     Each read lies within one region, and comes before that block of the model changes.
     """

@@ -27,8 +27,8 @@ class JoinedJob:
     """The settings of a job that a silo learns when it joins.
 
     ``local_parameters`` has patterns for the names of parameters that stay in the silo. ``ranges`` has the range of
-    each metric that the server uses. Older servers send neither ``ranges`` nor ``max_abs``. ``codec`` is the codec of
-    updates. ``model_differences`` is true if the model changes only by 4-bit differences.
+    each metric that the server uses. ``codec`` is the codec of updates. ``model_differences`` is true if the model
+    changes only by 4-bit differences.
 
     If the algorithm has client-side logic, ``algorithm`` is its name, ``parameters`` are its settings, and
     ``broadcasts`` and ``replies`` name its vectors. ``single_updates`` is true if the strategy picks among single

@@ -99,13 +99,6 @@ def migrate_strategy(job: FederatedJob, base: str, decided: Collection[str]) -> 
     return _with_values(job, {PARTIAL_UPDATES: "Rescale"})
 
 
-def record_partial_default(job: FederatedJob) -> FederatedJob:
-    """Notes in an unresolved job whether a party from before 0.5 would assume another rounds.partialUpdates."""
-    if migrate(job, FIRST_DEFAULTS).spec.rounds.partial_updates == job.spec.rounds.partial_updates:
-        return job
-    return job.with_defaults(replace(job.defaults, new_partial_default=not job.spec.app.program))
-
-
 def _is_before(release: str, other: str) -> bool:
     return _numbers(release) < _numbers(other)
 

@@ -12,7 +12,6 @@ from umbel.manifest.checks.privacy_conflicts import MEMBER
 from umbel.manifest.errors import JobError
 from umbel.manifest.fields.job import FederatedJob, Spec, Strategy
 from umbel.manifest.fields.rounds import DAY, EVALUATION_SECONDS, GATHER_SECONDS, Evaluation, Rounds
-from umbel.manifest.migration import record_partial_default
 from umbel.manifest.strategies import LEAST_THRESHOLD
 from umbel.manifest.traits import Trait
 
@@ -34,7 +33,7 @@ def resolve(job: FederatedJob, *, simulated: bool = False) -> FederatedJob:
     faults = check(job, simulated=simulated)
     if faults:
         raise JobError(faults)
-    job = record_partial_default(job.record_given_parameters())
+    job = job.record_given_parameters()
     spec = job.spec
     rounds = _rounds(spec)
     strategy = _strategy(spec, rounds)

@@ -50,8 +50,5 @@ def silo_minimum(terms: AnalysisTerms, needed: int = 0) -> int:
 
 
 def counts_small_silos(terms: AnalysisTerms) -> bool:
-    """Whether a silo adds even a number below `minExamples` to the count of the rows that are left out.
-
-    In Umbel 0.2 such a silo sent nothing, so this takes a field that its manifests do not have.
-    """
+    """Whether a silo adds even a number below `minExamples` to the count of the rows that are left out."""
     return rules_on_sum(terms) or (terms.analysis or {}).get("minSiloRows") is not None

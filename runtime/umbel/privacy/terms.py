@@ -31,12 +31,6 @@ from umbel.privacy.rdp_accountant import Allowance, BudgetPlan, epsilon_at, gaus
 if TYPE_CHECKING:
     from umbel.job import FederatedJob
 
-OLD_ENCODING = (
-    "secure aggregation as in Umbel 0.2, which reveals more than the sum; update that side, or accept this with "
-    "`umbel client --allow-old-encoding`, or the site file's policy.privacy.allowOldEncoding, if the model has no "
-    "buffers"
-)
-
 
 @dataclass(frozen=True)
 class NoiseTerms:

@@ -128,4 +128,4 @@ def _find_missing_variances(record: Record) -> Iterator[str]:
         for name, kind in results.kinds.items():
             has_reason = results.pooled.get(name, {}).keys() & {"noInterval", "clipped", "moreValues"}
             if kind == Concordance.pattern and not (name in results.intervals or has_reason):
-                yield f"{name} has no interval: a silo's client or the server is older than Umbel 0.10"
+                yield f"{name} has no interval: a silo's client has sent no variance"

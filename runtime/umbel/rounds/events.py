@@ -31,7 +31,6 @@ class Joined:
     examples: int
     reconnected: bool = False
     participations_left: int = 0
-    repeats_for_free: bool = False  # see `umbel.rounds.budget`
 
 
 @value

@@ -11,8 +11,8 @@ from dataclasses import replace
 from umbel.common.contracts import failure_codes, job_states
 from umbel.common.contracts.failure_report import MEMORY
 from umbel.rounds import actions as do
-from umbel.rounds import budget, held_evaluations, judging, killed_clients, queued_silos, reasons, scripts, transitions
 from umbel.rounds import events as ev
+from umbel.rounds import held_evaluations, judging, killed_clients, queued_silos, reasons, scripts, transitions
 from umbel.rounds.attempt import (
     BUDGET_SPENT,
     DONE,
@@ -130,7 +130,6 @@ def _on_joined(state: State, event: ev.Joined) -> None:
         return
     state.leaving.pop(event.silo, None)
     state.failing_code.note_join(event.silo)
-    budget.note_client(state, event.silo, repeats_for_free=event.repeats_for_free)
     if membership.end_outage(state.now) and not state.settings.gather_is_set:
         state.gathering_since = state.now  # or a round would open with the first quorum that is back
     _send_open_task(state, event, was_expected=was_expected)

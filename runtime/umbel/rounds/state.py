@@ -83,7 +83,6 @@ class State:
         self.awaits_ledgers = False  # round 1 would open, if all silos had debited the job
         self.example_counts = ExampleCounts()
         self.failing_code = FailingCode(job, self.settings)
-        self.paying_for_repeats: set[str] = set()  # silos with older clients; see `umbel.rounds.budget`
         self.masked = masked
         self.masks_evaluations = masked and not job.spec.results.by_silo
         self.unmasking = False  # in CLOSING or RELEASING: `Unmask` was returned, and its answer is awaited

@@ -8,10 +8,9 @@ from typing import TYPE_CHECKING
 
 from umbel.common.contracts.subgroup_levels import MISSING, Subgroups
 from umbel.sdk.api import Unsuitable
-from umbel.sdk.metric_kinds.numbers import ConcordanceDifference
 from umbel.sdk.metric_kinds.registry import find_kind
 from umbel.sdk.plain_numbers import list_pooled_only
-from umbel.sdk.pooled import MEAN, TOO_LARGE, Pooled
+from umbel.sdk.pooled import TOO_LARGE, Pooled
 
 if TYPE_CHECKING:  # a client starts without pydantic
     from umbel.job import FederatedJob
@@ -24,7 +23,6 @@ class MetricRules:
     """The settings of a job that decide which metrics it accepts.
 
     Attributes:
-        server_has_concordance_variance: Whether the server lists that feature of the protocol.
         pooled_only: The metrics that the job does not declare as means.
         strategy_scalars: The names of the values that the strategy needs with each update. They are not published.
     """
@@ -32,7 +30,6 @@ class MetricRules:
     is_evaluation_job: bool = False
     has_noise: bool = False
     subgroups: Subgroups = field(default_factory=dict)
-    server_has_concordance_variance: bool = True
     pooled_only: Sequence[str] = ()
     strategy_scalars: Sequence[str] = ()
 
@@ -57,18 +54,13 @@ class MetricRules:
             self._check_metric(name, value, examples)
         if all(value.kind != TOO_LARGE for value in pooled.values()):
             self._check_all_variables_used(pooled)
-        return metrics | {name: self._drop_unused_deviations(value) for name, value in pooled.items()}
-
-    def _drop_unused_deviations(self, value: Pooled) -> Pooled:
-        are_used = self.is_evaluation_job and (value.kind == MEAN or self.server_has_concordance_variance)
-        return value if are_used else value.without_deviations()
+        if self.is_evaluation_job:  # only there do the deviations give an interval
+            return metrics
+        return metrics | {name: value.without_deviations() for name, value in pooled.items()}
 
     def _check_metric(self, name: str, value: Pooled, examples: int) -> None:
         if self.has_noise:
             require_noise_support(name, value)
-        has_old_server = self.is_evaluation_job and not self.server_has_concordance_variance
-        if has_old_server and value.kind == ConcordanceDifference.pattern:
-            raise Unsuitable(f"metric {name}: concordance with minus needs Umbel 0.10 at the server; update the server")
         if value.subgroups and not self.is_evaluation_job:
             raise Unsuitable(
                 f"metric {name} uses by_subgroup, which is only for jobs in which every silo has role: Evaluate; "

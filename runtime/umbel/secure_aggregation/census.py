@@ -18,14 +18,14 @@ Say that three silos have "f1:macro" with the sizes 16, 32 and 64. Their words f
 the sum does not show how many silos have which size.
 
 A gain of spec.results.compareWith is counted like a plain mean. For a metric that exceeds a size limit, the first word
-is `TOO_LARGE_WORD` and the others are zero. Earlier releases withhold such a metric too, as one of different kinds.
+is `TOO_LARGE_WORD` and the others are zero.
 """
 
 from __future__ import annotations
 
 import hashlib
 import secrets
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 
 import numpy as np
@@ -137,18 +137,3 @@ def _decode_tally(row: list[int], max_silos: int) -> Tally:
     # The texts "f1:0" and "f1:2" add up to twice "f1:1", but their hashes do not.
     all_agree = row[:-DOUBLINGS] == [silos * word % 2**64 for word in _encode_kind(kind)]
     return Tally(silos, kind, size) if all_agree and _is_valid_shape(kind, size) else Tally(silos, None)
-
-
-def tally_unmasked_lists(keys: Mapping[str, pb.SiloKeys]) -> dict[str, Tally]:
-    """Like `tally_entries`, for a sum without a census, in which each silo lists its metrics with its keys."""
-    shapes_by_metric: dict[str, dict[str, pb.MetricShape]] = {}
-    for silo, silo_keys in keys.items():
-        for shape in silo_keys.metrics:
-            if _is_valid_shape(shape.kind, shape.size):
-                shapes_by_metric.setdefault(shape.name, {})[silo] = shape
-    tallies = {}
-    for name, shapes in shapes_by_metric.items():
-        kinds = {shape.kind for shape in shapes.values()}
-        size = max(shape.size for shape in shapes.values())
-        tallies[name] = Tally(len(shapes), kinds.pop() if len(kinds) == 1 else None, size)
-    return tallies

@@ -10,7 +10,6 @@ from collections.abc import Callable, Collection, Mapping
 from functools import partial
 
 from umbel.algorithms.algorithm import Algorithm
-from umbel.common.contracts.protocol_features import CENSUS
 from umbel.core.coordinator import Coordinator
 from umbel.core.host import Host
 from umbel.job import FederatedJob
@@ -59,7 +58,6 @@ class MaskedRounds:
         self._update_sum: ServerSum | None = None
         self._metric_sum: MetricSum | None = None
         self._is_unmasking = False
-        self._without_census: set[str] = set()  # the silos whose clients are too old for one
         # What the engine has been told in the open attempt:
         self._reported_dropouts: set[str] = set()
         self._reported_cohorts: set[frozenset[str]] = set()
@@ -128,7 +126,7 @@ class MaskedRounds:
             self._update_sum.close(action.survivors, now)
         kind = pb.SumContext.EVALUATION_METRICS if action.evaluation else pb.SumContext.TRAINING_METRICS
         context = self._make_context(kind, action.round, action.attempt, dict.fromkeys(action.survivors, 0))
-        context.census = self._without_census.isdisjoint(action.survivors)
+        context.census = True
         self._metric_sum = MetricSum(self._job, context, self._send, now, self._step_seconds())
 
     def _end_sums(self) -> None:
@@ -151,11 +149,7 @@ class MaskedRounds:
                 secure_sum.take(silo, step, self._host.clock())
         return True
 
-    def joined(self, silo: str, features: Collection[str]) -> None:
-        if CENSUS in features:
-            self._without_census.discard(silo)
-        else:
-            self._without_census.add(silo)
+    def joined(self, silo: str) -> None:
         for secure_sum in self._open_sums():
             secure_sum.resend_steps(silo)
 

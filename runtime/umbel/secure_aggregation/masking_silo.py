@@ -25,7 +25,7 @@ from umbel.aggregation.release import Reducer
 from umbel.manifest import strategies
 from umbel.manifest.strategies import LEAST_THRESHOLD
 from umbel.manifest.traits import Trait
-from umbel.privacy.terms import OLD_ENCODING, JobTerms
+from umbel.privacy.terms import JobTerms
 from umbel.secure_aggregation import census, masks, server_parameters
 from umbel.secure_aggregation.carries import LongNumbers
 from umbel.secure_aggregation.evaluation_census import EvaluationCensus
@@ -39,10 +39,6 @@ CHUNK_BYTES = 60_000  # of masked metrics in one message; HTTP takes 64 KiB
 REPEATED = "a sum over this model was unmasked before"
 START_AGAIN = "a second sum could reveal the difference, so start a new job from the last model, with another seed"
 UNWRITABLE = "the journal of sums cannot be written"
-NO_CENSUS = (
-    "the server or a silo runs Umbel 0.3 or older, so the server learns which metrics each silo has a value for; "
-    "update that side"
-)
 UPDATES = pb.SumContext.UPDATES
 ANSWERS = pb.SumContext.ANSWERS
 
@@ -52,6 +48,14 @@ Token = tuple[int, int, int]  # server epoch, round, attempt
 def token_of(message: pb.SumContext | pb.Task) -> Token:
     """Returns what identifies the attempt, and so matches a task with its sums."""
     return message.epoch, message.round, message.attempt
+
+
+def _check_encoding(context: pb.SumContext) -> None:
+    """Raises Objection unless the server has signaled the only encoding that a silo uses."""
+    if not context.carries:
+        raise Objection("the server asks for a sum without carries, which would reveal more than the sum")
+    if context.kind not in (UPDATES, ANSWERS) and not context.census:
+        raise Objection("the server asks for a sum without a census, which would reveal this silo's list of metrics")
 
 
 @dataclass
@@ -104,8 +108,6 @@ class MaskingSilo:
     Args:
         load_identity: Reads this silo's key, certificate and approved terms.
         report: Receives the text of each objection and warning.
-        old_encoding: Whether this silo also takes part in sums without carries, and in sums without a census although
-            it pins its peers.
 
     Attributes:
         sums: The newest sum of each `SumContext.Kind`.
@@ -120,8 +122,6 @@ class MaskingSilo:
         load_identity: Callable[[], Identity],
         journal: UnmaskingJournal,
         report: Callable[[str], None],
-        *,
-        old_encoding: bool = False,
     ) -> None:
         self.silo = silo
         self.terms = terms
@@ -132,8 +132,6 @@ class MaskingSilo:
         self._load_identity = load_identity
         self._journal = journal
         self._report = report
-        self._old_encoding = old_encoding
-        self._warned_of_no_census = False
 
     def answer(self, message: pb.SumStep) -> list[pb.SumStep]:
         """Returns the replies to a server's message. A repeated message, as on a new session, gets the same replies."""
@@ -180,7 +178,6 @@ class MaskingSilo:
             yield {"keys": self._begin_sum(open_sum, message.begin)}
         elif kind == "all_keys":
             shares = silo_sum.share(message.all_keys.of, self._make_census_entry(open_sum))
-            self._check_encoding(silo_sum)
             yield {"shares": pb.BySilo(of=shares), "census": silo_sum.census}
         elif kind == "your_shares":
             silo_sum.receive_shares(message.your_shares.of, message.census)
@@ -208,6 +205,7 @@ class MaskingSilo:
         context = open_sum.context
         identity = self._load_identity()
         self._check_context(context, identity.approved.terms)
+        _check_encoding(context)
         if context.kind not in (UPDATES, ANSWERS):
             metrics = open_sum.metrics = self.pending_metrics.get(context.kind)
             if metrics is None or metrics.token != token_of(context) or metrics.subject != context.subject:
@@ -216,27 +214,14 @@ class MaskingSilo:
         earlier = self._journal.find(self._journal_context(context))
         if earlier is not None and earlier.round == context.round and not earlier.has_same_weights(context):
             raise Objection(f"{REPEATED}, and a silo's number of examples has changed since; {START_AGAIN}")
-        shapes = []
-        if open_sum.metrics and not context.census:
-            shapes = self._list_metrics_unmasked(open_sum.metrics.reducer, identity)
-        return open_sum.sum.advertise(shapes, sorted(earlier.survivors) if earlier else [])
+        return open_sum.sum.advertise(sorted(earlier.survivors) if earlier else [])
 
     def _make_census_entry(self, open_sum: OpenSum) -> Words | None:
-        if open_sum.metrics is None or not open_sum.context.census:
+        if open_sum.metrics is None:
             return None
         metrics = open_sum.metrics.reducer
         entry = census.encode_entry(census.describe_metrics(metrics), self.terms.sent_metrics)
         return np.concatenate([entry, self._evaluation_census.encode(metrics)])
-
-    def _list_metrics_unmasked(self, metrics: Reducer, identity: Identity) -> list[pb.MetricShape]:
-        """Returns the names, kinds and sizes that older releases need in place of a census."""
-        # A silo pins its peers because it does not trust the server, which might only pretend to be old.
-        if identity.approved.peers is not None and not self._old_encoding:
-            raise Objection(f"no metrics are sent: {NO_CENSUS}, or accept this with policy.privacy.allowOldEncoding")
-        if not self._warned_of_no_census:
-            self._warned_of_no_census = True
-            self._report(NO_CENSUS)
-        return census.describe_metrics(metrics)
 
     def _check_context(self, context: pb.SumContext, now_approved: JobTerms) -> None:
         """Checks that the sum follows the approved terms, and that these terms are secure.
@@ -265,8 +250,8 @@ class MaskingSilo:
             raise Objection(f"under {terms.strategy} a server could magnify one update, which Everyone rules out")
         if terms.weights is not None and (everyone or not terms.silos.keys() <= terms.weights.keys()):
             raise Objection("the terms have weights that exclude a silo, or that Everyone rules out")
-        if terms.is_masked_evaluation and not (context.kind == pb.SumContext.EVALUATION_METRICS and context.census):
-            raise Objection("an evaluation job has only a sum of evaluation metrics, which needs a census")
+        if terms.is_masked_evaluation and context.kind != pb.SumContext.EVALUATION_METRICS:
+            raise Objection("an evaluation job has only a sum of evaluation metrics")
         if self.silo not in context.cohort or not context.cohort.keys() <= terms.silos.keys():
             raise Objection("the cohort does not include this silo, or includes a silo that is not approved")
         if context.kind == UPDATES and not all(
@@ -276,15 +261,10 @@ class MaskingSilo:
         if context.kind == UPDATES:
             server_parameters.check_update_context(terms, context)
 
-    def _check_encoding(self, silo_sum: SiloSum) -> None:
-        if not silo_sum.has_carries and not self._old_encoding:
-            old_silos = ", ".join(sorted(silo for silo, keys in silo_sum.keys.items() if not keys.carries))
-            raise Objection(f"{old_silos if silo_sum.context.carries else 'the server'}: {OLD_ENCODING}")
-
     def _mask_metrics(self, open_sum: OpenSum, silo_sum: SiloSum, metrics: Reducer) -> Iterator[dict[str, Any]]:
         """Yields the masked vector in chunks, as the fields of SumSteps."""
         terms = self.terms
-        entries = silo_sum.census.values() if silo_sum.context.census else None
+        entries = silo_sum.census.values()
         layout = MetricWords(
             silo_sum.keys,
             terms.sent_metrics,
@@ -294,8 +274,7 @@ class MaskingSilo:
             evaluation=self._evaluation_census,
         )
         open_sum.min_survivors = layout.min_survivors
-        long_numbers = layout.long_numbers() if silo_sum.has_carries else []
-        blocks = masks.mask_blocks([layout.encode(metrics)], silo_sum.take_masks(), long_numbers)
+        blocks = masks.mask_blocks([layout.encode(metrics)], silo_sum.take_masks(), layout.long_numbers())
         data = b"".join(block.tobytes() for block in blocks)
         for offset in range(0, len(data), CHUNK_BYTES):
             yield {"words": pb.Words(offset=offset, data=data[offset : offset + CHUNK_BYTES])}
@@ -388,5 +367,4 @@ class MaskingSilo:
                 self._journal.note_upload(open_sum.context, open_sum.training_steps, open_sum.settings_digest)
             except OSError as error:
                 raise Objection(f"{UNWRITABLE}: {error.strerror}") from None
-        numbers_to_carry = long_numbers if open_sum.sum.has_carries else ()
-        return lambda: masks.mask_blocks(blocks(), silo_masks, numbers_to_carry)
+        return lambda: masks.mask_blocks(blocks(), silo_masks, long_numbers)

@@ -52,7 +52,7 @@ class MetricSum(ServerSum):
     def take(self, silo: str, step: pb.SumStep, now: float) -> None:
         if step.WhichOneof("step") == "words" and self.collects_from(silo) and silo not in self._summed:
             self._receive_chunk(silo, step.words)
-        elif step.WhichOneof("step") == "shares" and self.context.census and self.stage is SumStage.SHARES:
+        elif step.WhichOneof("step") == "shares" and self.stage is SumStage.SHARES:
             self._receive_census_entry(silo, step.census.get(silo, b""))
         super().take(silo, step, now)
 
@@ -64,7 +64,7 @@ class MetricSum(ServerSum):
 
     def _advance_stage(self, now: float) -> None:
         some_dropped_out = self.present != self.keys.keys()
-        if self.context.census and self.stage is SumStage.SHARES and some_dropped_out:
+        if self.stage is SumStage.SHARES and some_dropped_out:
             self._restart_without_dropouts(now)
         else:
             super()._advance_stage(now)
@@ -92,9 +92,13 @@ class MetricSum(ServerSum):
             return
         # Collecting has just begun. Only now is the census complete, and with it the length of the vectors.
         if self._layout is None:
-            entries = self.census.values() if self.context.census else None
             self._layout = MetricWords(
-                self.keys, self._names, self.context.threshold, self._min_cohort, entries, evaluation=self._evaluation
+                self.keys,
+                self._names,
+                self.context.threshold,
+                self._min_cohort,
+                self.census.values(),
+                evaluation=self._evaluation,
             )
             self._total = np.zeros(self._layout.length + 1, np.uint64)  # the last word is the checksum
             self.deadline = now + self._patience

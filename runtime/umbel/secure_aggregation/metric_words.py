@@ -34,7 +34,6 @@ from umbel.sdk.pooled import MEAN, TOO_LARGE
 from umbel.secure_aggregation import census, exact
 from umbel.secure_aggregation.carries import LongNumbers
 from umbel.secure_aggregation.evaluation_census import EvaluationCensus
-from umbel.wire import umbel_pb2 as pb
 
 DROP_REASONS = (release.NOT_FINITE, release.UNDECLARED)
 SLOT_COUNTS = 3  # members, examples and clipped values
@@ -110,19 +109,17 @@ class MetricSlot:
         return not self.size or bool(words.min() >= 0 and words[SLOT_COUNTS:].any())
 
 
-def _has_room_for_squares(kind_name: str, keys: Mapping[str, pb.SiloKeys]) -> bool:
-    """A silo of 0.9.0 has room only for a mean's squares. It sends a vector even if it lacks the metric."""
+def _has_room_for_squares(kind_name: str) -> bool:
     kind = find_kind(kind_name)
-    all_are_new = all(silo_keys.concordance_variance for silo_keys in keys.values())
-    return kind_name == MEAN or bool(kind and kind.has_squares and all_are_new)
+    return kind_name == MEAN or bool(kind and kind.has_squares)
 
 
 class MetricWords:
     """The layout of one sum of metrics. The server and each silo compute the same one from the census.
 
     Args:
+        entries: Every silo's masked entry in the census.
         names: The job's metrics and gains.
-        entries: Every silo's masked entry in the census. It is None if the sum has none, and ``keys`` list the metrics.
 
     Attributes:
         min_survivors: With fewer survivors, a gain might rest on too few silos.
@@ -130,11 +127,11 @@ class MetricWords:
 
     def __init__(
         self,
-        keys: Mapping[str, pb.SiloKeys],
+        silos: Collection[str],
         names: list[str],
         threshold: int,
         min_cohort: int,
-        entries: Collection[bytes] | None = None,
+        entries: Collection[bytes],
         *,
         evaluation: EvaluationCensus | None = None,
     ) -> None:
@@ -143,9 +140,9 @@ class MetricWords:
         self._row_plans: dict[str, RowPlan] | None = None
         self._names = sorted(name for name in names if not is_gain(name))
         self._slots: list[MetricSlot] = []
-        tallies = census.tally_unmasked_lists(keys) if entries is None else census.tally_entries(entries, names)
+        tallies = census.tally_entries(entries, names)
         # With 7 silos and a threshold of 5, two may drop out. A minCohort of 3 then needs 5 silos with the metric.
-        max_dropouts = len(keys) - threshold
+        max_dropouts = len(silos) - threshold
         for name in self._names:
             if name not in tallies:
                 continue
@@ -156,7 +153,7 @@ class MetricWords:
                 self._slots.append(MetricSlot(name, tally.kind, tally.size))
             else:
                 self.withheld[release.BELOW_MIN_COHORT] += 1
-        if evaluation and evaluation.nbytes and entries:
+        if evaluation and evaluation.nbytes:
             counted = {
                 slot.name: evaluation.tally(entries, slot.name, tallies[slot.name].silos) for slot in self._slots
             }
@@ -164,7 +161,7 @@ class MetricWords:
             self._row_plans = plan_rows(
                 evaluation.subgroups, censuses, min_cohort=min_cohort, max_dropouts=max_dropouts
             )
-            with_room = (slot.name for slot in self._slots if _has_room_for_squares(slot.kind, keys))
+            with_room = (slot.name for slot in self._slots if _has_room_for_squares(slot.kind))
             self._add_squares_and_rows({name for name in with_room if counted[name].has_squares}, self._row_plans)
         self._header_length = 1 + len(DROP_REASONS) + len(self._names)
         self._gains_start = self._header_length + sum(slot.length for slot in self._slots)
@@ -173,7 +170,7 @@ class MetricWords:
         self._gains = [name for name, silos in counts.items() if silos >= needed]
         self._rare_gains = {name: GainTotal(silos) for name, silos in counts.items() if silos < needed}
         # Nobody knows which silos have a gain, so each dropout may be one of them.
-        self.min_survivors = max((len(keys) - (counts[name] - needed) for name in self._gains), default=0)
+        self.min_survivors = max((len(silos) - (counts[name] - needed) for name in self._gains), default=0)
         self.length = self._gains_start + GAIN_LENGTH * len(self._gains)
 
     def _add_squares_and_rows(self, with_squares: Collection[str], plans: Mapping[str, RowPlan]) -> None:

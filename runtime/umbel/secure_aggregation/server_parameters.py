@@ -104,7 +104,7 @@ def _create_built_in(terms: JobTerms) -> Strategy | None:
 
 def _check_parameters(terms: JobTerms, built_in: Strategy | None, parameters: Mapping[str, float]) -> None:
     received = dict(parameters).items()
-    # Terms from an older hub lack newer parameters, which then must have their defaults.
+    # A parameter that the terms do not list must have its default.
     has_unapproved = built_in is not None and not received <= built_in.parameters.items()
     if has_unapproved or not terms.parameters.items() <= received:
         raise Objection("the server sent different strategy parameters than this silo approved")

@@ -15,16 +15,17 @@ from typing import Protocol
 
 from umbel.aggregation.query import Bytes
 from umbel.aggregation.strategy import RoundStart, weighted
-from umbel.common.contracts.protocol_features import CARRIES, NO_SCALING, SECURE_AGGREGATION
+from umbel.common.contracts.protocol_features import CARRIES, CENSUS, SECURE_AGGREGATION
 from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import GlobalModel
 from umbel.core.host import Host
 from umbel.job import FederatedJob
+from umbel.privacy.terms import JobTerms
 from umbel.rounds import actions as do
+from umbel.secure_aggregation import scaling_rule
 from umbel.secure_aggregation.masked_model import MaskedModel
 from umbel.secure_aggregation.masked_rounds import MaskedRounds
-from umbel.secure_aggregation.scaling_rule import ScalingRule
-from umbel.secure_aggregation.update_words import count_words, has_buffers
+from umbel.secure_aggregation.update_words import count_words
 from umbel.tensors import codecs
 from umbel.tensors.layout import Array, Layout
 from umbel.wire import umbel_pb2 as pb
@@ -63,7 +64,7 @@ class ServerAggregation(Protocol):
     ) -> RoundExchange:
         """Creates the `RoundExchange` for a coordinator. The arguments are those of `MaskedRounds`."""
 
-    def refusal(self, features: Collection[str], model: GlobalModel) -> str | None:
+    def refusal(self, features: Collection[str]) -> str | None:
         """Returns the RefusalReason for a client with these features that cannot send this model's updates."""
 
     def complete_welcome(self, welcome: pb.Welcome, model: GlobalModel) -> None:
@@ -98,7 +99,7 @@ class RoundExchange(Protocol):
     def tick(self) -> None:
         """Acts on what has happened since the last call."""
 
-    def joined(self, silo: str, features: Collection[str]) -> None:
+    def joined(self, silo: str) -> None:
         """Resends what a silo may have missed while it was not connected.
 
         Args:
@@ -137,7 +138,7 @@ class PlainServer:
     ) -> RoundExchange:
         return PlainRounds(coordinator.model)
 
-    def refusal(self, features: Collection[str], model: GlobalModel) -> str | None:
+    def refusal(self, features: Collection[str]) -> str | None:
         return None
 
     def complete_welcome(self, welcome: pb.Welcome, model: GlobalModel) -> None:
@@ -162,7 +163,7 @@ class PlainRounds:
     def tick(self) -> None:
         pass
 
-    def joined(self, silo: str, features: Collection[str]) -> None:
+    def joined(self, silo: str) -> None:
         pass
 
     def take(self, silo: str, step: pb.SumStep) -> bool:
@@ -204,15 +205,14 @@ class SecureServer:
     ) -> RoundExchange:
         return MaskedRounds(self._job, uid, coordinator=coordinator, host=host, send=send, subject=subject)
 
-    def refusal(self, features: Collection[str], model: GlobalModel) -> str | None:
-        if CARRIES not in features and has_buffers(model.query):
-            return "CARRIES"
-        # Each silo scales its own update, so it has to follow the server's rule. With NO_SCALING, a client only asks
-        # which job this is.
-        return None if NO_SCALING in features or ScalingRule.of_job(self._job).agrees(features) else "SCALING"
+    def refusal(self, features: Collection[str]) -> str | None:
+        if CARRIES not in features or CENSUS not in features:
+            return "PROTECTION"
+        # Each silo scales its own update, so it has to follow the server's rule.
+        return None if scaling_rule.agrees(JobTerms.of(self._job), features) else "SCALING"
 
     def complete_welcome(self, welcome: pb.Welcome, model: GlobalModel) -> None:
-        welcome.features.append(ScalingRule.of_job(self._job).feature)
+        welcome.features.append(scaling_rule.name_rule(JobTerms.of(self._job)))
         # Uploads are largest in a fine round, in which a trained value takes two words; see `Accumulator.reset`.
         welcome.max_upload_bytes = 8 * count_words(model.query, model.strategy, fine=True)
 

@@ -23,7 +23,7 @@ from google.protobuf.message import DecodeError
 from umbel.aggregation.fixed_point import Words
 from umbel.secure_aggregation import masks, shamir
 from umbel.secure_aggregation.carries import LongNumbers
-from umbel.secure_aggregation.silo_sum import assign_share_points, compute_roll, has_carries
+from umbel.secure_aggregation.silo_sum import assign_share_points, compute_roll
 from umbel.wire import umbel_pb2 as pb
 
 # The shortest waits for a silo's answer. A job whose patience is longer waits for that long.
@@ -218,7 +218,7 @@ class ServerSum:
             if recovered is None:
                 return False
             uncanceled += recovered
-        return masks.unmask(total, uncanceled, long_numbers if has_carries(self.context, self.keys) else ())
+        return masks.unmask(total, uncanceled, long_numbers)
 
     def _recover_masks(self, silo: str, secret: bytes) -> list[masks.Mask] | None:
         """Returns the masks that stay in the sum because of this silo; None if the secret does not match its keys."""

@@ -43,12 +43,6 @@ def compute_roll(begin: bytes, all_keys: Mapping[str, pb.SignedKeys]) -> bytes:
     return hashlib.sha256(framed(begin, *entries)).digest()
 
 
-def has_carries(context: pb.SumContext, keys: Mapping[str, pb.SiloKeys]) -> bool:
-    """Whether long numbers are masked as a whole. Umbel 0.2 cannot do that, and masks cancel only if all do the same.
-    Context and keys are signed, so the server cannot tell different silos different things."""
-    return context.carries and all(peer_keys.carries for peer_keys in keys.values())
-
-
 class SiloSum:
     """A silo's keys and shares in one secure sum.
 
@@ -80,18 +74,16 @@ class SiloSum:
         self._masks: list[masks.Mask] = []
         self._masks_taken = False
 
-    def advertise(self, metrics: Sequence[pb.MetricShape] = (), earlier_survivors: Sequence[str] = ()) -> pb.SignedKeys:
+    def advertise(self, earlier_survivors: Sequence[str] = ()) -> pb.SignedKeys:
         """Returns this silo's public keys, signed.
 
         Args:
-            metrics: The silo's metrics, only for a sum of metrics without a census.
             earlier_survivors: The survivors of an earlier sum over the same model, if the journal has such a sum.
         """
         self._advertised = pb.SiloKeys(
             mask_key=self._mask_key.public_key().public_bytes_raw(),
             seal_key=self._seal_key.public_key().public_bytes_raw(),
             seed_digest=hashlib.sha256(self._seed).digest(),
-            metrics=metrics,
             bound=earlier_survivors,
             carries=True,
             concordance_variance=True,
@@ -150,6 +142,7 @@ class SiloSum:
             self._seal_secrets[silo] = self._seal_key.exchange(their_seal_key)
         except (DecodeError, ValueError):
             raise Objection(f"the keys of {silo} are invalid") from None
+        self._require(self.keys[silo].carries, f"{silo} masks without carries, so the masks would not cancel")
 
     def _make_cipher(self, sender: str, receiver: str) -> AESGCM:
         peer = receiver if sender == self._silo else sender
@@ -177,10 +170,6 @@ class SiloSum:
             except (InvalidTag, ValueError):
                 raise Objection(f"the shares of {peer} are not for this list of keys") from None
         self._masks = all_masks
-
-    @property
-    def has_carries(self) -> bool:
-        return has_carries(self.context, self.keys)
 
     @property
     def has_masks(self) -> bool:

@@ -17,7 +17,7 @@ from umbel.core.task_batch import JoinedJob
 from umbel.secure_aggregation import server_parameters
 from umbel.secure_aggregation.identity import Objection
 from umbel.secure_aggregation.masking_silo import MaskingSilo, OpenSum, PendingMetrics, token_of
-from umbel.secure_aggregation.update_words import Frames, UnfitUpdate, UpdateWords, has_buffers, layout_digest
+from umbel.secure_aggregation.update_words import Frames, UnfitUpdate, UpdateWords, layout_digest
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.evaluations import metrics_of
 
@@ -75,8 +75,6 @@ def mask_update(
     # Half precision has so few values that the server could search for those that give the weighted sum.
     if query.down.half_precision and silo.terms.weighting != "Uniform":
         raise Objection("a sum of half-precision updates with unequal weights could reveal individual updates")
-    if open_sum.sum is not None and not open_sum.sum.has_carries and has_buffers(query):
-        raise Objection("in the encoding of Umbel 0.2, a sum of buffers shows each silo's; update server and silos")
     words = UpdateWords(silo.terms, query, context, silo=silo.silo, header=header, frames=frames)
     open_sum.settings_digest = server_parameters.digest_settings(silo.terms, context, task)
     open_sum.training_steps = [header.steps_done, header.steps_planned]

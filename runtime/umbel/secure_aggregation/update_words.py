@@ -85,11 +85,6 @@ def _layouts(query: Query) -> list[Layout]:
     return ([query.reply_vectors] if query.replies else []) + [query.up]
 
 
-def has_buffers(query: Query) -> bool:
-    """Whether an update has buffers or integers. Without carries, their sum can show each silo's own values."""
-    return any(not region.trained for layout in _layouts(query) for region in layout.regions)
-
-
 def locate_long_numbers(query: Query, strategy: Strategy, *, fine: bool) -> list[LongNumbers]:
     """Returns where an update has numbers of several words."""
     runs = []

@@ -10,7 +10,6 @@ from dataclasses import replace
 from typing import TypeVar
 
 from umbel.common.contracts import job_states
-from umbel.common.contracts.protocol_features import FREE_REPEATS
 from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import Arrival
 from umbel.core.host import Host, Step
@@ -129,12 +128,12 @@ class EngineDriver:
         self._handled.set()
         self._handled = asyncio.Event()
 
-    def join(self, channel: Channel, declare: pb.Declare, features: tuple[str, ...] = ()) -> None:
+    def join(self, channel: Channel, declare: pb.Declare) -> None:
         """Tells the engine that a member has joined. If the job has ended, the member is notified."""
         self.coordinator.receipts.claim(channel.silo, declare.receipt)
         if self.finished.is_set():
             self._sessions.finish_one(channel, self.farewell(channel.silo))
-        self.exchange.joined(channel.silo, features)
+        self.exchange.joined(channel.silo)
         self.feed(
             ev.Joined(
                 channel.silo,
@@ -142,7 +141,6 @@ class EngineDriver:
                 examples=declare.num_examples,
                 reconnected=declare.reconnected,
                 participations_left=declare.participations_left,
-                repeats_for_free=FREE_REPEATS in features,
             )
         )
 

@@ -17,6 +17,7 @@ from umbel.common.contracts.protocol_features import (
     ENCRYPTED_SPOOL,
     EVALUATION_JOB,
     EXAMPLE_PRIVACY,
+    FREE_REPEATS,
     HOLDS_UPDATES,
 )
 from umbel.common.contracts.releases import OLDEST_SUPPORTED, is_too_old
@@ -55,8 +56,8 @@ REFUSALS = {  # reason -> (message, permanent)
         True,
     ),
     "INITIAL_VALIDATION": ("this client cannot run a script with spec.evaluation.initial; update the client", True),
-    "KEEP_FILES": ("the job has spec.app.keepFiles, which this client would ignore; update it to Umbel 0.7", True),
-    "EVALUATION_JOB": ("this client lacks subgroups and masks for evaluation jobs; update it to Umbel 0.9", True),
+    "KEEP_FILES": ("the job has spec.app.keepFiles, which this client would ignore; update the client", True),
+    "EVALUATION_JOB": ("this client lacks subgroups and masks for evaluation jobs; update the client", True),
     "PROTECTION": (
         "the job has secure aggregation or differential privacy, which this client lacks or has not approved; update "
         "it and its agent, or pass the manifest to `umbel client` with --privacy",
@@ -69,11 +70,7 @@ REFUSALS = {  # reason -> (message, permanent)
     ),
     "PARTICIPATIONS": (
         "the job has spec.privacy.differentialPrivacy.maxParticipations, and this client does not count its "
-        "participations; update it to Umbel 0.6",
-        True,
-    ),
-    "CARRIES": (
-        "the model has buffers, and this client's secure aggregation would reveal their values; update it to Umbel 0.3",
+        "participations; update the client",
         True,
     ),
     "SCALING": (scaling_rule.MISMATCH, True),
@@ -116,7 +113,7 @@ def features_needed(job: FederatedJob) -> set[str]:
     in_silos = privacy.differential_privacy is not None and privacy.differential_privacy.unit != "Member"
     required = set(aggregation_of(job).required)
     if in_silos:
-        required.add(EXAMPLE_PRIVACY)
+        required |= {EXAMPLE_PRIVACY, FREE_REPEATS}
     return required
 
 

@@ -5,8 +5,8 @@ may still fetch the frames of the previous version. In buffered mode, the frames
 that still train on them. The frames of a large model are made on demand, and are copied only while a silo needs an
 earlier version.
 
-If the job compresses the model, there are also frames of the compressed model. Older clients, and all clients at the
-end of the job, get the uncompressed frames. With int4, the difference from the previous version is encoded.
+If the job compresses the model, there are also frames of the compressed model. Clients that cannot decode them, and
+all at the end of the job, get the uncompressed frames. With int4, the difference from the previous version is encoded.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class ServedModel:
         self.codec = "" if codec == codecs.INT4 else codec
         self.difference: Callable[[], NDArray[np.uint8] | None] = lambda: None  # from the version before to the buffer
         self._digests = ("", "")  # of the last two publications
-        self._codecs = frozenset({self.codec})  # and those of older clients, once one has come
+        self._codecs = frozenset({self.codec})  # and those of simpler clients, once one has come
         self.layout = layout
         self.buffer = buffer
         self.version = version

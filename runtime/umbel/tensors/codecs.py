@@ -72,7 +72,7 @@ def agreed(codec: str, features: Collection[str], layout: Layout) -> str:
     """Returns the job's codec for a client with these features. A model of small tensors is exact for every client."""
     if codec != INT8_TENSORS or INT8_TENSORS in features:
         return codec
-    # An older client knows only plain int8, which would round the small tensors too.
+    # A client may know only plain int8, which would round the small tensors too.
     has_large_tensors = encoded_length(codec, layout) < layout.nbytes
     return INT8 if has_large_tensors else ""
 

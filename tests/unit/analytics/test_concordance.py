@@ -8,7 +8,6 @@ from lifelines.utils import concordance_index
 
 from umbel import metrics
 from umbel.aggregation.release import Floors, Releaser
-from umbel.analytics.models.survival_questions import SurvivalQuestions
 from umbel.analytics.report import frames, text
 from umbel.analytics.rounded import models
 from umbel.sdk.concordance import count_pairs
@@ -39,7 +38,7 @@ def release(silos, *, masked=False, min_examples=11):
         reducer.add(len(rows[0]), {"c": metrics.concordance(*rows)})
     if masked:  # the encoding of a secure sum, whose masks cancel
         entries = [encode_entry(describe_metrics(reducer), ["c"]).tobytes() for reducer in reducers]
-        words = MetricWords(dict.fromkeys("abc"), ["c"], 3, 3, entries)
+        words = MetricWords(entries, ["c"], 3, 3, entries)
         assert words.decode(sum(map(words.encode, reducers)), 3, total)
     return releaser.release("evaluate", 1, total).values
 
@@ -115,10 +114,3 @@ def test_a_cox_model_has_the_index_of_a_stratified_one(tmp_path, monkeypatch, ta
     assert "pairs across silos are not counted" in " ".join(text(result).split())
     monkeypatch.setattr(models, "round_to_step", lambda value, step: value)
     assert rounded(tmp_path, table(), columns, step)["steps"][0]["cox"]["concordance"] == pytest.approx(expected)
-
-
-def test_it_is_omitted_if_the_silos_do_not_know_the_question(tmp_path, monkeypatch):
-    monkeypatch.delattr(SurvivalQuestions, "cox_concordance")
-    result = rounded(tmp_path, lung(), LUNG, {"survival": {"time": "time", "event": "status", "formula": "age"}})
-    assert result["steps"][0]["cox"]["coefficients"]
-    assert "C-index" not in text(result)

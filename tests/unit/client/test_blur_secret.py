@@ -20,7 +20,7 @@ async def start_and_evaluate(state: Path) -> GainTotal:
     metrics = [{"name": "accuracy", "better": "Higher"}]
     terms = JobTerms.of(resolve(parse(make_manifest(metrics=metrics, privacy={"secureAggregation": "Everyone"}))))
     credentials = pki.Authority.generate().issue(state / "tls", pki.silo_id(pki.TRUST_DOMAIN, SILOS[0]))
-    client = MaskedTasks(state / "privacy.json", SILOS[0], state, credentials, old_encoding=False, terms=terms)
+    client = MaskedTasks(state / "privacy.json", SILOS[0], state, credentials, terms=terms)
     client.join("uid")
     task = pb.Task(round=3, strategy=terms.strategy, strategy_parameters=terms.parameters)
     report = pb.Evaluation(num_examples=100, metrics={"accuracy": 0.8}, baselines={"Alone:accuracy": 0.7})

@@ -83,7 +83,7 @@ async def test_the_server_hears_that_the_client_leaves(server, tmp_path):
         await waiting
 
 
-async def test_an_older_server_gets_no_message_that_it_does_not_know(server, tmp_path):
+async def test_a_server_that_does_not_offer_leaving_gets_no_such_message(server, tmp_path):
     async with training(Waiting(), server, tmp_path) as (leaving, session):
         await leaving.leave(LONG, requeues=True)
         assert session.silent

@@ -57,10 +57,13 @@ def test_only_one_set_of_survivors_is_unmasked(silos, other):
     assert unmask(silos, **other), "as after a restart of the server"
 
 
-@pytest.mark.parametrize("changes", [{"census": False}, {"kind": pb.SumContext.TRAINING_METRICS}])
-def test_other_sums_are_refused(silos, changes):
+@pytest.mark.parametrize(
+    ("changes", "objection"),
+    [({"census": False}, "without a census"), ({"kind": pb.SumContext.TRAINING_METRICS}, "an evaluation job has only")],
+)
+def test_other_sums_are_refused(silos, changes, objection):
     assert silos["a"].tell(begin=begin(silos, **changes)).out
-    assert "an evaluation job has only" in silos["a"].objections[-1]
+    assert objection in silos["a"].objections[-1]
 
 
 def test_all_silos_sign_the_same_terms_with_the_arguments():

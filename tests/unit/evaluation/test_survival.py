@@ -17,14 +17,11 @@ from manifests import job_manifest
 import umbel as api
 from umbel import metrics
 from umbel.aggregation.metric_total import MetricTotal
-from umbel.client.protocol import messages as client_messages
-from umbel.manifest.merging import ROLE_KEY
 from umbel.report.metric_notes import list_caveats
 from umbel.report.validation.methods import write_methods
 from umbel.sdk.api import Unsuitable
 from umbel.sdk.concordance import estimate_concordance
 from umbel.sdk.metric_rules import MetricRules
-from umbel.wire import umbel_pb2 as pb
 
 from .releasing import NAMES, make_job, release, split, to_message
 
@@ -215,28 +212,18 @@ def test_each_silo_has_its_own_interval():
 
 
 @with_and_without_masks
-def test_an_older_client_removes_the_interval(masks):
+def test_a_client_without_the_variance_removes_the_interval(masks):
     silos = split(metrics.concordance, *PATIENTS[:3])
     value, _, _ = release(silos).estimate()
     silos[0][1]["m"].deviations = None
     found = release(silos, masks=masks)
     assert found.estimate() == (value, None, None)
-    assert list_caveats(found.record) == ["m has no interval: a silo's client or the server is older than Umbel 0.10"]
+    assert list_caveats(found.record) == ["m has no interval: a silo's client has sent no variance"]
 
 
-def test_a_masked_sum_has_no_room_for_the_variance_if_an_older_silo_lacks_the_metric():
+def test_a_masked_sum_has_the_variance_if_a_silo_lacks_the_metric():
     silos = [*split(metrics.concordance, *PATIENTS[:3]), (20, {"m": metrics.concordance([], [], [])})]
     assert release(silos, masks="Everyone").unmasked.sums["m"].squares > 0
-    assert release(silos, masks="Everyone", older_silos="d").unmasked.sums["m"].squares is None
-
-
-def test_an_older_server_gets_neither_the_variance_nor_a_difference():
-    welcome = pb.Welcome(features=["evaluation-job"], config_json=f'{{"{ROLE_KEY}": "Evaluate"}}')
-    rules = client_messages.job(welcome).metric_rules
-    sent = rules.apply(300, {"c": metrics.concordance(*PATIENTS[:3]), "mean": metrics.mean([1, 3])})
-    assert [value.deviations for value in sent.values()] == [None, 2]
-    with pytest.raises(Unsuitable, match="concordance with minus needs"):
-        rules.apply(300, {"c": metrics.concordance(*PATIENTS)})
 
 
 def test_a_training_job_sends_the_four_sums_only():

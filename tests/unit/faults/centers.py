@@ -129,7 +129,7 @@ class Center:
 
         def join(server: SimulatedServer) -> int:
             self.session, self._epoch = number, server.engine.epoch
-            server.feed(ev.Joined(self.name, number, self.examples, self._has_joined, repeats_for_free=True))
+            server.feed(ev.Joined(self.name, number, self.examples, self._has_joined))
             return number
 
         if self.session is None and self._world.reach(join) is None:

@@ -87,9 +87,7 @@ class Hospital:
 
         def join(server) -> int:
             self.session = number
-            for_free = self._world.study.repeats_for_free
-            joined = ev.Joined(self.name, number, self.examples, reconnected=True, repeats_for_free=for_free)
-            server.join(joined, self._protection.features)
+            server.join(ev.Joined(self.name, number, self.examples, reconnected=True))
             return number
 
         if self._world.now < self._link_is_down_until or self._world.reach(join) is None:

@@ -98,12 +98,11 @@ def test_clients_that_train_again_lose_the_open_round(weeks) -> None:
     assert 2 + 4 * 0.25 <= world.play().hours_thrown_away <= 2.1 + 4 * 0.5
 
 
-@pytest.mark.parametrize(("repeats_for_free", "rounds"), [(True, 3), (False, 2)])
-def test_restarts_cost_a_job_with_dp_sgd_rounds_only_with_old_clients(weeks, repeats_for_free, rounds) -> None:
-    world = weeks(replace(CALM, dp_sgd=True, repeats_for_free=repeats_for_free))
+def test_restarts_cost_a_job_with_dp_sgd_no_rounds(weeks) -> None:
+    world = weeks(replace(CALM, dp_sgd=True))
     for at in (HOUR, 2 * HOUR):
         world.later(at, world.restart_server)
-    assert world.play().rounds == rounds
+    assert world.play().rounds == 3
 
 
 def test_an_update_that_is_sent_again_gets_new_masks(tmp_path: Path) -> None:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import random
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -48,7 +48,6 @@ class Study:
     between_restarts: float | None = 6 * DAY
     keeps_work: bool = True
     dp_sgd: bool = False
-    repeats_for_free: bool = True  # False for clients of release 0.6.0
 
 
 @dataclass(frozen=True)
@@ -87,9 +86,9 @@ class WeeksServer(SimulatedServer):
         super().work()
         self._sums.tick()
 
-    def join(self, event: ev.Joined, features: Collection[str]) -> None:
+    def join(self, event: ev.Joined) -> None:
         self._core.handle(event)  # first, so that the world knows the session to which the steps go
-        self._sums.joined(event.silo, features)
+        self._sums.joined(event.silo)
         self._sums.tick()
 
     def take_step(self, silo: str, step: pb.SumStep) -> None:

@@ -136,9 +136,16 @@ ROWS: dict[str, Row] = {
     "privacy.minExamples": Row(20, terms=COVERED),
     "privacy.allowSmallCohort": Row(True),
     "privacy.allowIndividualRelease": Row(True),
-    "privacy.secureAggregation": Row("Everyone", terms=ASKED, agent=(0, 2), client={features.SECURE_AGGREGATION}),
+    "privacy.secureAggregation": Row(
+        "Everyone", terms=ASKED, agent=(0, 2), client={features.SECURE_AGGREGATION, features.CARRIES, features.CENSUS}
+    ),
     "privacy.differentialPrivacy.unit": Row(
-        "Example", along=NOISE, state=True, terms=ASKED, agent=(0, 2), client={features.EXAMPLE_PRIVACY}
+        "Example",
+        along=NOISE,
+        state=True,
+        terms=ASKED,
+        agent=(0, 2),
+        client={features.EXAMPLE_PRIVACY, features.FREE_REPEATS},
     ),
     "privacy.differentialPrivacy.epsilon": Row(2, 1, NOISE, state=True, terms=COVERED),
     "privacy.differentialPrivacy.delta": Row(1e-7, 1e-6, NOISE, state=True, terms=COVERED),

@@ -19,6 +19,7 @@ from umbel.job import FederatedJob, parse, resolve
 from umbel.manifest.changes import changed_since, state_settings
 from umbel.manifest.fields.config import Settings
 from umbel.privacy.terms import JobTerms, needs_terms
+from umbel.secure_aggregation import scaling_rule
 from umbel.server.handlers.training_session import TrainingSession
 from umbel.server.members.sessions import Sessions
 from umbel.server.telemetry.traffic import Traffic
@@ -61,13 +62,12 @@ def required_features(job: FederatedJob) -> set[str]:
     if job.spec.app.program:
         return set()  # its session is another one, and the same for every program
     strategy = algorithms.strategy_of(job)
-    model = SimpleNamespace(query=algorithms.query_of(strategy, LAYOUT))
-    driver: Any = SimpleNamespace(engine=None, strategy=strategy, coordinator=SimpleNamespace(model=model))
+    driver: Any = SimpleNamespace(engine=None, strategy=strategy)
     parts: Any = {"settings": Settings({}), "sessions": Sessions(), "traffic": Traffic(), "layouts": (LAYOUT, LAYOUT)}
     session = TrainingSession(SILOS[0], job=job, uid="uid", driver=driver, **parts)
-    # NO_SCALING stands in for the job's rule of scaling, which is no feature of a release.
-    optional = ALL_FEATURES - {protocol_features.NO_SCALING}
-    return {feature for feature in optional if session._check_hello(pb.Hello(features=ALL_FEATURES - {feature}))}
+    rule = scaling_rule.name_rule(JobTerms.of(job))
+    known = ALL_FEATURES - {protocol_features.NO_SCALING, protocol_features.SCALING_PREFIX}
+    return {feature for feature in known if session._check_hello(pb.Hello(features=[rule, *known - {feature}]))}
 
 
 def test_every_field_has_a_row() -> None:

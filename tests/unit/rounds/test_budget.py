@@ -12,21 +12,21 @@ from umbel.rounds.members.pool_membership import PoolMembership
 SILOS = ("s0", "s1", "s2", "s3")
 
 
-def start(unit: str = "Example", old: str = "") -> Play:
+def start(unit: str = "Example") -> Play:
     privacy = {"differentialPrivacy": {"unit": unit, "epsilon": 3, "delta": 1e-6, "clip": 1}}
     metrics = [{"name": "accuracy", "min": 0, "max": 1}]
-    return join(Play(job(rounds={"total": 3}, evaluation={"everyRounds": 3}, privacy=privacy, metrics=metrics)), old)
+    return join(Play(job(rounds={"total": 3}, evaluation={"everyRounds": 3}, privacy=privacy, metrics=metrics)))
 
 
-def join(play: Play, old: str = "") -> Play:
+def join(play: Play) -> Play:
     for session, silo in enumerate(SILOS, 1):
-        play.tell(ev.Joined(silo, session, 10, repeats_for_free=silo != old))
+        play.tell(ev.Joined(silo, session, 10))
     return play
 
 
-def restart(play: Play, times: int, old: str = "") -> Play:
+def restart(play: Play, times: int) -> Play:
     for _ in range(times):
-        play = join(play.restart(), old)
+        play = join(play.restart())
     return play
 
 
@@ -49,13 +49,12 @@ def test_restarts_do_not_end_a_job_whose_silos_count(unit: str) -> None:
     assert 2.999 < play.engine.view(play.now).epsilon <= 3
 
 
-@pytest.mark.parametrize(("unit", "old"), [("Member", ""), ("Example", "s3")])
 @pytest.mark.parametrize(("before", "after"), [(3, 0), (0, 3)])
-def test_otherwise_they_do_and_the_last_model_is_evaluated(unit: str, old: str, before: int, after: int) -> None:
-    play = restart(start(unit, old), before, old)
+def test_otherwise_they_do_and_the_last_model_is_evaluated(before: int, after: int) -> None:
+    play = restart(start("Member"), before)
     play.updates(*SILOS)
     play.committed()
-    assert finish_evaluation(restart(play, after, old)) == (1, "Complete", "BudgetSpent")
+    assert finish_evaluation(restart(play, after)) == (1, "Complete", "BudgetSpent")
 
 
 def test_a_pool_under_dp_sgd_opens_no_more_attempts_than_its_budget_has() -> None:
@@ -68,7 +67,7 @@ def test_a_pool_under_dp_sgd_opens_no_more_attempts_than_its_budget_has() -> Non
         members = PoolMembership("phones", updates=3, waiting=100, rest=0, seed=7, now=1000.0)
         play = Play(pool, snapshot=snapshot, epoch=epoch, members=members)
         for number in range(10):
-            play.tell(ev.Joined(f"phones/{number}", 1, 100, repeats_for_free=True))
+            play.tell(ev.Joined(f"phones/{number}", 1, 100))
         opened += len(of(play.done, do.OpenRound))
         snapshot = play.engine.snapshot()
     assert (opened, play.reason) == (4, "BudgetSpent")

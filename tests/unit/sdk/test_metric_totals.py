@@ -23,7 +23,7 @@ from umbel import metrics
 from umbel.aggregation.release import Floors, ReleasedMetrics, Releaser
 from umbel.client.channel.requests import EvaluationReply
 from umbel.sdk.reported_metrics import MOST_CELLS, valid_metrics
-from umbel.secure_aggregation.census import describe_metrics
+from umbel.secure_aggregation.census import describe_metrics, encode_entry
 from umbel.secure_aggregation.metric_words import MetricWords
 from umbel.wire import frames
 from umbel.wire import umbel_pb2 as pb
@@ -51,8 +51,8 @@ def under_masks(values: list[float], examples: int = 1000) -> ReleasedMetrics:
     own, total = [releaser.reducer() for _ in values], releaser.reducer()
     for reducer, value in zip(own, values, strict=True):
         reducer.add(examples, {"m": value})
-    keys = {str(place): pb.SiloKeys(metrics=describe_metrics(it)) for place, it in enumerate(own)}
-    layout = MetricWords(keys, ["m"], len(own), 3)
+    entries = [encode_entry(describe_metrics(it), ["m"]).tobytes() for it in own]
+    layout = MetricWords(entries, ["m"], len(own), 3, entries)
     assert layout.decode(sum(layout.encode(it) for it in own), len(own), total)
     return releaser.release("evaluate", 1, total)
 

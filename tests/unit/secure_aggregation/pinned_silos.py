@@ -32,7 +32,7 @@ class Silo:
     """A real silo, for which the test plays the server. ``named``: the name in its certificate, if that is another."""
 
     def __init__(
-        self, name: str, *, pins=PINS, agent=None, authority=AUTHORITY, terms=TERMS, named="", old=False, journal=()
+        self, name: str, *, pins=PINS, agent=None, authority=AUTHORITY, terms=TERMS, named="", journal=()
     ) -> None:
         certificate, key = authority.identity(pki.silo_id(pki.TRUST_DOMAIN, named or name))
         public = x509.load_pem_x509_certificate(certificate).public_key()
@@ -47,7 +47,6 @@ class Silo:
             lambda: identity,
             UnmaskingJournal(journal, self.journal_lines.append),
             self.objections.append,
-            old_encoding=old,
         )
 
     def tell(self, **step) -> pb.SumStep | None:

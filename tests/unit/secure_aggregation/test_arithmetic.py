@@ -15,10 +15,9 @@ import umbel
 from umbel.aggregation.accumulator import BLOCK, Accumulator
 from umbel.aggregation.release import Floors, Reducer, Releaser
 from umbel.secure_aggregation import exact, masks, shamir
-from umbel.secure_aggregation.census import describe_metrics
+from umbel.secure_aggregation.census import describe_metrics, encode_entry
 from umbel.secure_aggregation.metric_words import MetricWords
 from umbel.tensors.layout import Layout
-from umbel.wire import umbel_pb2 as pb
 
 
 def test_any_threshold_of_shares_gives_the_secret_and_fewer_do_not() -> None:
@@ -99,8 +98,8 @@ def sum_as_words(reports: list[tuple[int, dict[str, float]]], threshold: int) ->
     silos = [Reducer(ranges) for _ in reports]
     for silo, (examples, metrics) in zip(silos, reports, strict=True):
         silo.add(examples, metrics)
-    keys = {str(index): pb.SiloKeys(metrics=describe_metrics(silo)) for index, silo in enumerate(silos)}
-    layout = MetricWords(keys, list(ranges), threshold, min_cohort=3)
+    entries = [encode_entry(describe_metrics(silo), list(ranges)).tobytes() for silo in silos]
+    layout = MetricWords(entries, list(ranges), threshold, min_cohort=3, entries=entries)
     total = Reducer(ranges)
     assert layout.decode(sum(layout.encode(silo) for silo in silos), len(silos), total)
     return layout, total

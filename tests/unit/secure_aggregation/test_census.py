@@ -86,27 +86,19 @@ def test_the_server_cannot_change_the_count(lie: str) -> None:
     assert silos["a"].tell(your_shares=shares, census=entries).out
 
 
-@pytest.mark.parametrize(("pins", "old", "lists"), [(None, False, True), (PINS, False, False), (PINS, True, True)])
-def test_a_silo_with_pins_lists_nothing_for_a_server_that_claims_to_be_old(pins, old: bool, lists: bool) -> None:
-    silo = measuring({"a": 1.0}, pins=pins, old=old)["a"]
-    step = silo.tell(begin=begin(with_census=False))
-    assert len(pb.SiloKeys.FromString(step.keys.keys).metrics) == (1 if lists else 0)
-    assert step.out == (not lists)
-    assert "Umbel 0.3 or older" in silo.objections[0]
+@pytest.mark.parametrize("pins", [None, PINS])
+def test_a_silo_sends_nothing_to_a_server_that_wants_no_census(pins) -> None:
+    silo = measuring({"a": 1.0}, pins=pins)["a"]
+    assert silo.tell(begin=begin(with_census=False)).out
+    assert "without a census" in silo.objections[0]
 
 
 class Short(Case):
     total = 2
 
 
-@pytest.mark.parametrize("older", ["", "c"])
-def test_a_job_releases_the_mean_of_the_silos_that_have_a_value(older: str, tmp_path: Path, monkeypatch) -> None:
+def test_a_job_releases_the_mean_of_the_silos_that_have_a_value(tmp_path: Path, monkeypatch) -> None:
     class Mixed(MaskedDeployment):
-        def connect(self, name: str, *, restart: bool = False) -> None:
-            super().connect(name, restart=restart)
-            if name == older:
-                self.masks.joined(name, features=())
-
         def sealed(self, name: str, task: pb.Task, result):
             if task.phase == pb.EVALUATE and name == "b":
                 result.metrics["loss"] = math.nan
@@ -115,4 +107,4 @@ def test_a_job_releases_the_mean_of_the_silos_that_have_a_value(older: str, tmp_
     monkeypatch.setattr(problem, "held_out_loss", lambda *_: 0.75)
     (played := Mixed(Short(masks="Quorum"), tmp_path)).run()
     assert [it["evaluate"] for it in played.board.rounds] == [{"loss": 0.75}] * 2
-    assert any(b"loss" in message for message in played.seen) == bool(older)
+    assert not any(b"loss" in message for message in played.seen)

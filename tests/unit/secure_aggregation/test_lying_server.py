@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import copy
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -192,26 +191,16 @@ def test_an_upload_that_is_repeated_has_the_same_bytes_or_stops(tmp_path: Path) 
         Repeating(Case(masks="Quorum"), tmp_path).run()
 
 
-@pytest.mark.parametrize("older", ["the server", "f"])
-def test_only_a_silo_that_allows_it_masks_without_carries(older: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    silos = {name: Silo(name, old=name == "a") for name in SILOS}
-    begin = context(carries=older != "the server")
-    keys = all_keys(silos, begin)
-    if older == "f":
-        # Like a client of 0.2, f signs keys without the field ``carries``.
-        real_class = pb.SiloKeys
-        with monkeypatch.context() as patched:
-            patched.setattr(pb, "SiloKeys", lambda carries, **others: real_class(**others))
-            keys.of["f"].CopyFrom(Silo("f").tell(begin=begin).keys)
-    assert silos["a"].tell(all_keys=keys).shares.of
-    assert silos["b"].tell(all_keys=keys).out
-    assert silos["b"].objections[0].startswith(f"{older}: secure aggregation as in Umbel 0.2")
+def test_no_silo_masks_for_a_server_that_wants_no_carries(silos) -> None:
+    assert silos["a"].tell(begin=context(carries=False)).out
+    assert "without carries" in silos["a"].objections[0]
 
 
-def test_no_silo_masks_buffers_without_carries(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog) -> None:
-    monkeypatch.setattr("reference.masked.Protection", partial(Protection, old_encoding=True))
-    monkeypatch.setattr("umbel.secure_aggregation.silo_sum.has_carries", lambda context, keys: False)
-    played = MaskedDeployment(Case(masks="Everyone", buffers=True), tmp_path)
-    played.run()
-    assert (played.end.outcome, played.vectors) == ("Failed", [])
-    assert "a sum of buffers shows each silo's" in caplog.text
+def test_no_silo_masks_with_a_peer_that_has_no_carries(silos, monkeypatch: pytest.MonkeyPatch) -> None:
+    keys = all_keys(silos)
+    real_class = pb.SiloKeys
+    with monkeypatch.context() as patched:
+        patched.setattr(pb, "SiloKeys", lambda carries, **others: real_class(**others))
+        keys.of["f"].CopyFrom(Silo("f").tell(begin=context()).keys)
+    assert silos["a"].tell(all_keys=keys).out
+    assert silos["a"].objections[0].startswith("f masks without carries")

@@ -67,7 +67,7 @@ REFUSED = [
     Change("SumContext.planned_steps", math.nan, "not a number of steps", "FedNova"),
     Change("SumContext.reply_bound", 64.0, "reply_bound is 64.0", "SCAFFOLD"),
     Change("SumContext.reply_bound", 1e-9, "reply_bound is 1e-09", "FedDyn"),
-    Change("SumContext.carries", False, "as in Umbel 0.2"),
+    Change("SumContext.carries", False, "without carries"),
     Change("Task.strategy", "FedProx", "a different strategy"),
     Change("Task.strategy_parameters", {"mu": 100.0}, "different strategy parameters"),
     Change("Task.training_loss", True, "training_loss does not match"),
@@ -101,7 +101,7 @@ TESTED_SEPARATELY = {"SumContext.kind", "Task.phase", "Task.model_version"}
 # The server keeps some choice, and the manual says what it gains.
 DOCUMENTED = {
     *(f"SumContext.{name}" for name in ("round", "cohort", "subject", "layout", "rounds", "parameters", "state")),
-    *(f"SumContext.{name}" for name in ("planned_steps", "carries", "census")),
+    "SumContext.planned_steps",
     *(f"Task.{name}" for name in ("seconds_left", "grace_seconds", "timeout_seconds", "accepts_partial")),
     *(f"Task.{name}" for name in ("strategy_parameters", "training_loss", "model_codec", "committed")),
 }

@@ -23,7 +23,7 @@ from umbel.job import parse, resolve
 from umbel.privacy.terms import JobTerms
 from umbel.secure_aggregation import answers, carries, exact, masks
 from umbel.secure_aggregation.carries import LimbOrder, LongNumbers
-from umbel.secure_aggregation.census import describe_metrics
+from umbel.secure_aggregation.census import describe_metrics, encode_entry
 from umbel.secure_aggregation.metric_words import MetricWords
 from umbel.secure_aggregation.update_words import UpdateWords
 from umbel.tensors.layout import Layout
@@ -101,8 +101,8 @@ def test_metrics(seed: int) -> None:
         for reducer, values, part in zip(own, means, parts, strict=True):
             rmse = umbel.metrics.rmse(np.zeros(len(part)), part)
             reducer.add(len(part), dict(zip(ranges, [*values, rmse], strict=True)))
-        keys = {str(index): pb.SiloKeys(metrics=describe_metrics(reducer)) for index, reducer in enumerate(own)}
-        layout = MetricWords(keys, list(ranges), threshold=3, min_cohort=3)
+        entries = [encode_entry(describe_metrics(reducer), list(ranges)).tobytes() for reducer in own]
+        layout = MetricWords(entries, list(ranges), threshold=3, min_cohort=3, entries=entries)
         both.append([[layout.encode(it)] for it in own])
     check_views(both, layout.long_numbers(), draw)
 

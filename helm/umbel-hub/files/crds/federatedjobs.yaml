@@ -3221,8 +3221,8 @@ spec:
                         enum: [Renyi, PLD]
                       maxParticipations:
                         description: 'With spec.pool and unit Member: the most trainings and evaluations,
-                          together, that one device takes on. The noise is planned for that many. Requires
-                          Umbel 0.6 or later on the devices. Default: no bound.'
+                          together, that one device takes on. The noise is planned for that many. Default:
+                          no bound.'
                         type: integer
                         minimum: 1
                         maximum: 100000

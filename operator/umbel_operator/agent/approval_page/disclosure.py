@@ -268,8 +268,6 @@ def limits(terms: JobTerms | None, site: SiteFile) -> Iterator[Statement]:
             words += " The hub can also estimate this silo's part by excluding this silo from one sum."
         if site.policy.privacy.pins is None:
             words += " This silo has not pinned the others' keys, so the hub could pose as them."
-        if site.policy.privacy.allow_old_encoding:
-            words += " This silo also accepts the masks of Umbel 0.2, which show the hub more than the sum."
         if noise is None:
             words += " Where few values are possible, as for a count or an accuracy, a sum can show this silo's own."
         yield Statement("Masks", words)

@@ -72,8 +72,7 @@ def decided(
         entry["terms_digest"] = hashlib.sha256(request.terms.encode()).hexdigest()
         entry |= {"terms": request.terms} if len(request.terms) <= LONGEST_TERMS else {}
         if site is not None:
-            privacy = site.policy.privacy
-            entry |= {"declared_loss": privacy.declared_loss, "allow_old_encoding": privacy.allow_old_encoding}
+            entry["declared_loss"] = site.policy.privacy.declared_loss
     if site is not None and site.local_code:
         entry["local_code"] = list(site.local_code)
     if not predates_upgrade:

@@ -32,8 +32,6 @@ def of_job(client: FederatedClient, site: SiteFile) -> dict[str, str]:
         if privacy.declared_loss:  # only then, so that an upgrade restarts no client
             settings["declared_loss"] = True
         variables["UMBEL_TERMS_DIGEST"] = digest([client.terms, settings, dict(privacy.pins or {})])
-        if privacy.allow_old_encoding:
-            variables["UMBEL_ALLOW_OLD_ENCODING"] = "1"
     if shares_exceptions(client, site):
         variables[SHARE_VARIABLE] = "1"
     if site.policy.pause_after_seconds is not None:

@@ -61,12 +61,6 @@ class PrivacyMinimum(Part):
         description="Require that a job with DP-SGD has a client from umbel.torch.federate_loss, where Umbel "
         "runs the training loop.",
     )
-    allow_old_encoding: Flag = Field(
-        default=False,
-        description="Allow secure aggregation with a server or silos of Umbel 0.2. Their encoding of metrics "
-        "and answers reveals more than the sum. With `peers`, it is also needed to send "
-        "metrics in a job with Umbel 0.3.",
-    )
 
     @model_validator(mode="after")
     def _together(self) -> PrivacyMinimum:

@@ -13,17 +13,15 @@ import logging
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
-from umbel.client.protocol.messages import TRAINING_FEATURES, hello
+from umbel.client.protocol.messages import hello
 from umbel.client.reporting.ending import final_job
 from umbel.common.backoff import Backoff
-from umbel.common.contracts.protocol_features import BY_SILO, CARRIES, EXAMPLE_PRIVACY, NO_SCALING, SECURE_AGGREGATION
+from umbel.common.contracts.protocol_features import JOB_UID_ONLY
 from umbel.wire.transport import Connection, TransportError
 
 log = logging.getLogger("umbel.client")
 
 ANSWER_SECONDS = 60.0  # until a server that is just being started answers
-# With these in its Hello, a client is welcomed to any training job.
-ALL_FEATURES = (*TRAINING_FEATURES, SECURE_AGGREGATION, CARRIES, EXAMPLE_PRIVACY, BY_SILO, NO_SCALING)
 
 
 async def ended_job(
@@ -65,7 +63,7 @@ async def _ask_uid(connection: Connection) -> str:
     silo."""
     try:
         session = await connection.session()
-        await session.send(hello(ALL_FEATURES))
+        await session.send(hello([JOB_UID_ONLY]))
         async for message in session:
             return message.welcome.job_uid
         raise TransportError("the server ended the session", retry=True)

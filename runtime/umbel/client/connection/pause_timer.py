@@ -21,8 +21,8 @@ from umbel.wire.transport import TransportError
 log = logging.getLogger("umbel.client")
 
 NOT_OFFERED = (
-    "the server does not offer it. Pausing needs a hub and a server of Umbel 0.10 or later, and a synchronous job in "
-    "which every round asks every silo, without secure aggregation"
+    "the server does not offer it. Pausing needs a hub, and a synchronous job in which every round asks every silo, "
+    "without secure aggregation"
 )
 REPEATS_EPOCH = "a restart would repeat the script's epoch. To avoid that, iterate over the batches with `script.steps`"
 KEEPS_WORK = "it keeps an update that the server may ask for again"

@@ -15,7 +15,6 @@ from pathlib import Path
 
 from umbel.client.channel.process import CodeFault, DiskFault
 from umbel.client.connection import giving_up
-from umbel.client.connection.already_ended import ALL_FEATURES
 from umbel.client.connection.device_member import JobReplaced
 from umbel.client.connection.device_retries import DeviceBackoff, explain_certificate
 from umbel.client.connection.member import ComeBack, RefusedError, raise_refusal
@@ -152,7 +151,7 @@ class SuccessiveJobs:
     async def _read_uid(self, connection: Connection) -> str:
         session = await connection.session()
         try:
-            await session.send(hello([JOB_UID_ONLY, *ALL_FEATURES]))  # an older server needs the others
+            await session.send(hello([JOB_UID_ONLY]))
             async for message in session:
                 if message.HasField("refused"):
                     raise_refusal(message.refused)

@@ -246,8 +246,8 @@ class TrainingMember(Member):
             log.warning("%s sets all weights itself, so this site's weight does not apply", welcome.job)
             return 0
         raise RefusedError(
-            "this site sets a weight for its silo, which is not supported with secure aggregation, a pool or an "
-            "older server; remove `weight` (--weight) here, and have the job set spec.strategy.weights"
+            "this site sets a weight for its silo, which is not supported with secure aggregation or a pool; "
+            "remove `weight` (--weight) here, and have the job set spec.strategy.weights"
         )
 
     async def _join(self, link: Link, welcome: pb.Welcome) -> None:

@@ -34,11 +34,10 @@ from umbel.common.contracts.continued_job import EarlierJob
 from umbel.common.contracts.protocol_features import CARRIES, CENSUS, SECURE_AGGREGATION
 from umbel.core.questions.answering import Answer
 from umbel.errors import CliError, UmbelError
-from umbel.privacy.terms import OLD_ENCODING, JobTerms
-from umbel.secure_aggregation import answers, server_parameters, training
+from umbel.privacy.terms import JobTerms
+from umbel.secure_aggregation import answers, scaling_rule, server_parameters, training
 from umbel.secure_aggregation.identity import Identity, Objection
 from umbel.secure_aggregation.masking_silo import ANSWERS, UPDATES, MaskingSilo, OpenSum, Token, token_of
-from umbel.secure_aggregation.scaling_rule import MISMATCH, ScalingRule
 from umbel.secure_aggregation.unmasking_journal import UnmaskingJournal
 from umbel.secure_aggregation.update_words import UnfitUpdate
 from umbel.wire import umbel_pb2 as pb
@@ -48,14 +47,6 @@ from umbel.wire.transport import TransportError
 log = logging.getLogger("umbel.client")
 
 BLUR_FILE = "blur-secret"
-
-
-def _scaling_rule(file: Path, terms: JobTerms) -> ScalingRule:
-    if file.suffix not in privacy_file.MANIFESTS:
-        return ScalingRule.of_terms(terms)
-    from umbel.job import load, resolve  # imports pydantic, which other clients do not need
-
-    return ScalingRule.of_job(resolve(load(file)))
 
 
 def _load_blur(path: Path) -> Blur:
@@ -94,7 +85,6 @@ class MaskedTasks:
         state: Path,
         credentials: Credentials | None,
         *,
-        old_encoding: bool,
         terms: JobTerms | None = None,
     ) -> None:
         if credentials is None:
@@ -102,12 +92,10 @@ class MaskedTasks:
         self.declared: deque[int] = deque(maxlen=4)
         self._file = file
         self._terms = terms or privacy_file.read(file).terms
-        self._scaling = _scaling_rule(file, self._terms)
-        self.features: Sequence[str] = (SECURE_AGGREGATION, CARRIES, CENSUS, self._scaling.feature)
+        self.features: Sequence[str] = (SECURE_AGGREGATION, CARRIES, CENSUS, scaling_rule.name_rule(self._terms))
         self._name = silo
         self._state = state
         self._credentials = credentials
-        self._old_encoding = old_encoding
         self._notices = Notices(state)
         self._changed = asyncio.Event()
         self._silo: MaskingSilo | None = None
@@ -121,10 +109,10 @@ class MaskedTasks:
 
     def outdated(self, welcome: pb.Welcome) -> str:
         """Returns why this silo refuses the server's encoding or scaling of updates; empty if it does not."""
-        if CARRIES not in welcome.features and not self._old_encoding:
-            return f"the server: {OLD_ENCODING}"
-        if not self._terms.program and not self._scaling.agrees(welcome.features):
-            return MISMATCH
+        if CARRIES not in welcome.features:
+            return "the server's secure aggregation has no carries, and would reveal more than the sum; upgrade it"
+        if not self._terms.program and not scaling_rule.agrees(self._terms, welcome.features):
+            return scaling_rule.MISMATCH
         return ""
 
     def declares(self, examples: int) -> None:
@@ -153,7 +141,6 @@ class MaskedTasks:
             load_identity=self._identity,
             journal=journal,
             report=self._object,
-            old_encoding=self._old_encoding,
         )
 
     def _identity(self) -> Identity:

@@ -96,7 +96,7 @@ class OwnBaselines:
         notices.Notices(self._state).tell(notices.ROUND, text)
 
     def _note_setup(self, task: pb.Task, digest: DataDigest) -> None:
-        """`umbel agent metrics` needs this to know whether a trial fits, in every job. An older server tells less."""
+        """`umbel agent metrics` needs this to know whether a trial fits, in every job."""
         welcome = self._welcome
         if welcome.initial_model and (self._state / own_metrics.FILE).exists():
             config = without_result(json.loads(welcome.config_json or "{}"))

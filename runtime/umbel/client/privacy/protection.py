@@ -55,7 +55,6 @@ class Protection:
 
     Args:
         file: The file of ``--privacy``. Without it nothing is protected, and a server that needs it refuses the client.
-        old_encoding: Whether the silo accepts secure sums without carries.
         notes_rounds: Whether to record the rounds in which an update was sent. For ``pod_messages``, see `sent_rounds`.
         preparing: Whether the client answers the questions of spec.prepare.
         device_state: With --jobs, the folder that outlasts the job's ``state``. It has the participation counts.
@@ -74,7 +73,6 @@ class Protection:
         state: Path = Path(),
         credentials: Credentials | None = None,
         *,
-        old_encoding: bool = False,
         notes_rounds: bool = False,
         pod_messages: Sequence[Path] = (),
         preparing: bool = False,
@@ -117,7 +115,7 @@ class Protection:
         if file and terms and terms.secure_aggregation:
             from umbel.client.privacy.masked_tasks import MaskedTasks  # other clients start faster without its imports
 
-            self.aggregation = MaskedTasks(file, silo, state, credentials, old_encoding=old_encoding, terms=terms)
+            self.aggregation = MaskedTasks(file, silo, state, credentials, terms=terms)
         self.features = [EXAMPLE_PRIVACY, FREE_REPEATS] if self.noise else []
         if self.by_silo:
             self.features.append(BY_SILO)

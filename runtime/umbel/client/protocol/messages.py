@@ -13,7 +13,6 @@ from umbel.client.protocol.running_task import Reply, RunningTask
 from umbel.common.contracts.gain_baselines import name_initial_model
 from umbel.common.contracts.protocol_features import (
     ALGORITHMS,
-    CONCORDANCE_VARIANCE,
     COUNTS_PARTICIPATIONS,
     ENCODED_MODELS,
     EVALUATION_JOB,
@@ -59,14 +58,14 @@ def layout(message: pb.Layout) -> Layout:
 def private_patterns(welcome: pb.Welcome) -> list[str]:
     """Returns the patterns for parameters that this silo trains and keeps.
 
-    The server adds the names of frozen weights to them, for older clients.
+    The server adds the names of frozen weights to them, for clients that know no frozen weights.
     """
     frozen = set(patterns(welcome.model_layout.frozen))
     return [pattern for pattern in welcome.local_parameters if pattern not in frozen]
 
 
 def ranges(welcome: pb.Welcome) -> dict[str, tuple[float, float]]:
-    """Returns every metric that the server uses, with its range. Older servers do not tell them; then this is empty."""
+    """Returns every metric that the server uses, with its range."""
     return {
         m.name: (m.min if m.HasField("min") else -math.inf, m.max if m.HasField("max") else math.inf)
         for m in welcome.metrics
@@ -114,7 +113,6 @@ def job(welcome: pb.Welcome) -> JoinedJob:
             is_evaluation_job=EVALUATION_JOB in welcome.features and ROLE_KEY in config,
             has_noise=bool(welcome.noise_json),
             subgroups=subgroups(welcome),
-            server_has_concordance_variance=CONCORDANCE_VARIANCE in welcome.features,
             pooled_only=pooled_only,
             # Welcome lists a value that the strategy needs a second time, if it is a metric too.
             strategy_scalars=[m.name for m in welcome.metrics if m.name in pooled_only and not m.pooled_only],

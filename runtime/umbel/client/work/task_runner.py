@@ -122,7 +122,7 @@ class TaskRunner:
         """Closes the current task if the server has been started again since it gave that task."""
         running = self._running
         if running is not None and running.task.epoch != epoch:
-            # Servers of pools and older servers name no timeout. They do not wait for this silo's work either.
+            # Servers of pools name no timeout. They do not wait for this silo's work either.
             self._close_and_keep_work(running, keep_running=running.task.timeout_seconds > 0)
 
     def _get_open_task(self, phase: int, round_: int, attempt: int) -> RunningTask | None:
@@ -222,7 +222,7 @@ class TaskRunner:
             work.due_at = max(work.due_at, deadline)
         running.deadline = deadline
         running.task.grace_seconds = grace_seconds
-        # An older server, or that of a pool, does not name the timeout. A training gets at most that.
+        # A pool's server does not name the timeout. A training gets at most that.
         self.named_timeout = timeout
         is_training = running.task.phase == pb.TRAIN
         self._round_seconds = timeout or max(self._round_seconds, seconds_left if is_training else 0.0)

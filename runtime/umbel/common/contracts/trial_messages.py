@@ -1,7 +1,7 @@
 """What `umbel agent try` and the process of a trial tell each other, wherever that process runs.
 
 The request travels in an environment variable. The result is the last line of the output. After a whole training, the
-line before it has the `TrialFacts`, if both sides are of Umbel 0.7 or newer.
+line before it has the `TrialFacts`.
 """
 
 from __future__ import annotations

@@ -78,8 +78,7 @@ class Column(Part):
         default=(), max_length=16, description="Further values that mean that the value is missing, like 0 or -9."
     )
     above: Real | None = Field(default=None, description="Turns numbers into the levels 0 and 1: 1 if above this.")
-    # These default to None, which is left out of the JSON. So a silo with Umbel 0.2, which refuses a field that it does
-    # not know, refuses exactly the jobs that use them.
+    # These default to None, which is left out of the JSON, so that stored approvals keep their bytes.
     cuts: tuple[Real, ...] | None = Field(
         default=None,
         min_length=1,

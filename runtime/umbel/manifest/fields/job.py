@@ -271,13 +271,10 @@ class Defaults:
 
     Attributes:
         release: The release whose defaults the job has. Only `migration.py` interprets it.
-        new_partial_default: Whether the job's rounds.partialUpdates is a default that a release before 0.5 would have
-            filled in differently.
         given_parameters: The strategy's parameters that the author has set. None until the defaults are filled in.
     """
 
     release: str = field(default=DEFAULTS_RELEASE, compare=False)
-    new_partial_default: bool = field(default=False, compare=False)
     given_parameters: frozenset[str] | None = field(default=None, compare=False)
 
 

@@ -218,7 +218,7 @@ class DifferentialPrivacy(PartWithUnset):
         ge=1,
         le=100_000,
         description="With spec.pool and unit Member: the most trainings and evaluations, together, that one device "
-        "takes on. The noise is planned for that many. Requires Umbel 0.6 or later on the devices. Default: no bound.",
+        "takes on. The noise is planned for that many. Default: no bound.",
     )
 
     @property

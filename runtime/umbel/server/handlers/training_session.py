@@ -13,13 +13,11 @@ from umbel.common.contracts.failure_report import CODE, DATA, MEMORY, POLICY, Fa
 from umbel.common.contracts.protocol_features import (
     ALGORITHMS,
     BUFFER_VALUES,
-    CENSUS,
     COLUMNS,
     COMPARES_CODE,
     COUNTS_PARTICIPATIONS,
     ENCODED_MODELS,
     EVALUATION_JOB,
-    FREE_REPEATS,
     HALF_PRECISION,
     INITIAL_VALIDATION,
     KEEPS_FILES,
@@ -83,14 +81,14 @@ class TrainingSession(MemberSession):
         self._features: tuple[str, ...] = ()
 
     def _note_features(self, hello: pb.Hello) -> None:
-        optional = (ENCODED_MODELS, codecs.INT8_TENSORS, CENSUS, COMPARES_CODE, FREE_REPEATS, LEAVING, *PAUSES)
+        optional = (ENCODED_MODELS, codecs.INT8_TENSORS, COMPARES_CODE, LEAVING, *PAUSES)
         self._features = tuple(feature for feature in optional if feature in hello.features)
 
     def _check_hello(self, hello: pb.Hello) -> str | None:
         return (
             self._find_missing_feature(hello)
             or self._unapproved(hello)
-            or aggregation_of(self._job).refusal(hello.features, self._driver.coordinator.model)
+            or aggregation_of(self._job).refusal(hello.features)
         )
 
     def _find_missing_feature(self, hello: pb.Hello) -> str | None:
@@ -212,7 +210,7 @@ class TrainingSession(MemberSession):
             self._sessions.fleet.faults.note_connection(code_differs=declare.code_differs)
         self._traffic.joins["accepted"] += 1
         self._driver.coordinator.declare_weight(channel.silo, declare.weight)
-        self._driver.join(channel, declare, self._features)
+        self._driver.join(channel, declare)
         self._driver.preflights.declared(self._silo, channel.number, undebited=declare.undebited)
         return None
 

@@ -27,7 +27,7 @@ from umbel.wire.frames import FrameError
 from umbel.wire.transport import Bytes
 
 FIRST_BYTES_SECONDS = 5.0
-FIRST_FRAME_SECONDS = 40.0  # for older clients, whose first frame has 2 MiB; at 0.5 Mbit/s that takes 34 s
+FIRST_FRAME_SECONDS = 40.0  # a first frame may have 2 MiB; at 0.5 Mbit/s that takes 34 s
 
 
 class UpdateReceiver:

@@ -217,8 +217,6 @@ class GrpcConnection:
         try:
             held: pb.Held = await self._get_held(header, timeout=60)
         except grpc.aio.AioRpcError as error:
-            if error.code() is grpc.StatusCode.UNIMPLEMENTED:  # an older server keeps nothing of a broken upload
-                return 0
             raise translate(error, self._proxy) from None
         return held.offset
 

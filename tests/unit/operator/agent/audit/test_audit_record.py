@@ -140,7 +140,7 @@ async def test_an_entry_has_what_the_site_demands_and_allows_beside_the_terms(tm
     record = AuditRecord(RecordFolder(tmp_path))
     async with at_work(hub, working.Silo(world), tmp_path, record=record):
         await until(lambda: stored(tmp_path))
-    assert [(it["declared_loss"], it["allow_old_encoding"]) for it in stored(tmp_path)] == [(True, False)]
+    assert [it["declared_loss"] for it in stored(tmp_path)] == [True]
 
 
 async def test_a_full_record_starts_no_client_and_loses_no_entry(

@@ -12,14 +12,11 @@ from typing import Any
 import numpy as np
 import pytest
 import yaml
-from click.testing import CliRunner
 from scipy.special import logsumexp
 from scipy.stats import norm
 from unit.operator.agent.private_jobs import BUDGET, MASKED, PLAIN, Silo, noisy, policy
 from unit.operator.agent.silo import UID, client, site_file
 
-from umbel.cli import main
-from umbel.cli.client import client_command
 from umbel.errors import CliError
 from umbel.privacy.endorsement import endorser
 from umbel.privacy.terms import JobTerms
@@ -204,17 +201,6 @@ def test_a_client_restarts_when_the_site_begins_to_demand_a_declared_loss() -> N
     asked, sites = client(terms=noisy(1).text), (site_file(policy=policy(declaredLoss=it)) for it in (False, True))
     before, after = (client_variables.of_job(asked, site) for site in sites)
     assert before != after
-
-
-@pytest.mark.parametrize("allowed", [False, True])
-def test_a_client_accepts_the_old_encoding_only_if_the_site_file_says_so(allowed: bool, tmp_path: Path) -> None:
-    """The agent uses a variable, which a client of 0.2 ignores. It would refuse an option, or a field of its file."""
-    silo = Silo(tmp_path, allowOldEncoding=allowed)
-    assert silo.run("job", MASKED) == "PolicyAllows"
-    started = silo.started["job"]
-    with CliRunner().isolation(env=started.environment):
-        context = client_command.make_context("client", list(started.command[5:]), **main.umbel.context_settings)
-    assert context.params["allow_old_encoding"] == allowed
 
 
 def test_jobs_add_up_until_the_budget_is_spent(tmp_path: Path) -> None:
