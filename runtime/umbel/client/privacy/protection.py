@@ -217,9 +217,10 @@ class Protection:
         await self.until_debited()
         task = running.task
         terms = self._terms
+        is_script = terms is not None and (terms.client == STAND_IN or ScriptCommand.of(terms.client) is not None)
+        ends_script = is_script and task.phase == pb.TRAIN and task.round > task.rounds  # it only runs to its end
         if task.phase == pb.TRAIN and terms is not None and terms.only_evaluates(self.silo):
-            is_script = terms.client == STAND_IN or ScriptCommand.of(terms.client) is not None
-            if is_script and task.round > task.rounds:  # its script only runs to its end
+            if ends_script:
                 return True
             log.error("round %d: declined, as this silo has approved only evaluation", running.task.round)
             running.reply = running.declined(pb.DECLINE_ERROR)
@@ -238,7 +239,8 @@ class Protection:
                 return False
         await self.aggregation.prepare(running)
         # Work that is kept from an earlier attempt was charged then. Its noisy result reveals nothing new.
-        if running.reply is None and self._budget is not None and running.work.call is None:
+        is_free = ends_script and task.rounds > 0  # see `ScriptClient.fit`; 0 stands for an unknown number
+        if running.reply is None and self._budget is not None and running.work.call is None and not is_free:
             running.reply = self._charge(running, self._budget)
         # But if the server adds the noise, a kept result enters a second sum with new noise, and so counts again.
         if running.reply is None and self._participations is not None:
