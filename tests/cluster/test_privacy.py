@@ -26,7 +26,7 @@ def test_silos_with_pinned_peers_train_under_masks(federation: Federation, troub
         assert job.status["privacy"] == {"secureAggregation": "Everyone", "peers": "Pinned"}
         assert job.first_round()["members"]["full"] == len(SILOS)
         evaluated = {m["name"]: m["value"] for m in job.status["metrics"] if m["phase"] == "evaluate"}
-        assert evaluated["loss"] == pytest.approx(1 / 3)
+        assert evaluated["loss"] == 0.333
         federation.umbel("model", "get", "masked", "-o", tmp_path / "model.safetensors")
     assert load_file(tmp_path / "model.safetensors")["body.weight"] == pytest.approx(2)
 

@@ -96,5 +96,5 @@ def test_other_closing_weights_borrow_no_metrics(chosen: str, spec: dict[str, An
 
 def test_closing_with_the_last_weights_is_still_warned_of_their_loss() -> None:
     said, record = stop_early("seen[3]")
-    assert "the last loss, 44.56, is far above the lowest" in " ".join(said.split())
+    assert "the last loss, 44.6, is far above the lowest" in " ".join(said.split())
     assert record["metrics"]["evaluate"] == {"loss": pytest.approx(44.56)}

@@ -75,13 +75,14 @@ def expect_gain(
     blurred: bool = False,
 ) -> Any:
     """``blurred``: each difference may be off by 5 %. That moves an end of the interval by no more than the mean and
-    the half width of such errors."""
+    the half width of such errors. Such a gain is also rounded to three digits."""
     low, high = stats.ttest_rel(federated, other).confidence_interval()
     differences = np.subtract(federated, other)
     if blurred:
         errors = 0.05 * abs(differences)
         count = len(errors)
         within += errors.mean() + stats.t.ppf(0.975, count - 1) * np.linalg.norm(errors) / np.sqrt(count * (count - 1))
+        within += 0.005 * max(abs(low), abs(high))
     better = sum(differences < 0 if metric == "loss" else differences > 0)
     numbers = {"difference": differences.mean(), "low": low, "high": high}
     counts = {"silos": len(other), "better": better, "direction": "Lower" if metric == "loss" else "Higher"}

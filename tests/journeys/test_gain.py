@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import json
 import sys
@@ -87,7 +86,11 @@ def test_the_report_has_the_paired_interval_of_the_silos_own_tables(
     # There is no node for the pod that reads the model's volume, so its folder is read in that pod's place.
     volume = tmp_path / "servers" / status["model"]["volume"]
     hub.until(lambda: json.loads((volume / "job/origin.json").read_text())["outcome"], "the record")
-    monkeypatch.setattr(job_report, "read_files", lambda *words: asyncio.to_thread((volume / words[-1]).read_bytes))
+
+    async def read_files(*words: object) -> bytes:
+        return b"".join(file.read_bytes() for file in volume.glob(str(words[-1])))
+
+    monkeypatch.setattr(job_report, "read_files", read_files)
     hub.as_author("model", "report", "study", "-o", tmp_path / "report.html", "--export", tmp_path / "paper")
     assert sentence in (tmp_path / "report.html").read_text()
     assert sentence in (tmp_path / "paper/notes.txt").read_text()

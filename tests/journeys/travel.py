@@ -152,7 +152,8 @@ def _compare(journey: Journey, found: Ending, expected: Ending, last_silo: str) 
     assert found.outcome == expected.outcome == ("Complete" if has_result else "Failed")
     assert found.reason == expected.reason
     assert found.result == expected.result
-    assert found.initial_loss == expected.initial_loss
+    # Only a simulation, or a job with differential privacy, publishes more than three digits.
+    assert found.initial_loss in (expected.initial_loss, float(f"{expected.initial_loss or 0:.3g}"))
     assert (found.initial_loss is not None) == journey.evaluates_initial
     assert bool(found.result) == has_result
     if not has_result:

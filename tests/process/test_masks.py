@@ -45,7 +45,7 @@ def test_a_killed_server_repeats_partial_work_and_a_dropout_over_http(run: Run) 
         (3, 1, {"loss": 0.5}),
     ]
     assert last["attempt"] > 1
-    assert last["evaluate"]["loss"] == 1 / 3
+    assert last["evaluate"]["loss"] == 0.333
     assert load_file(run.path / "model.safetensors")["norm.count"] == 4
 
 

@@ -68,7 +68,7 @@ def test_a_run_its_silos_its_output_and_its_simulation_agree(tmp_path: Path) -> 
     record = read(run)
     assert (record["outcome"], record["round"], record["repeatable"]) == ("Complete", 2, True)
     assert record["tensors"]["names"] == ["weight"]
-    assert record["metrics"]["evaluate"] == {"loss": pytest.approx(2 * (5 + 5 + 4) / 3)}
+    assert record["metrics"]["evaluate"] == {"loss": round(2 * (5 + 5 + 4) / 3, 2)}
     assert record["silos"] == [{"name": name, "rounds": "All"} for name in SILOS]
     assert read(store) == record
     assert read(tmp_path / "simulated")["tensors"] == record["tensors"]

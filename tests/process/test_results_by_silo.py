@@ -46,7 +46,7 @@ def test_results_by_silo_reach_the_history_and_the_report_but_no_log(tmp_path: P
     assert "<td>east</td><td>test</td><td>60</td>" in (run / "report.html").read_text()
     assert "bySilo" not in next(run.rglob("server.log")).read_text()
     own = own_metrics.parse((run / "silos/west/state" / own_metrics.FILE).read_bytes())
-    assert [(it.metrics["loss"], it.pooled["loss"]) for it in own] == [(9, pytest.approx(11 / 3)), (7.5, 3.5)]
+    assert [(it.metrics["loss"], it.pooled["loss"]) for it in own] == [(9, round(11 / 3, 2)), (7.5, 3.5)]
 
 
 def test_a_model_that_one_new_site_has_tested_counts_as_evaluated(tmp_path: Path) -> None:

@@ -34,8 +34,8 @@ def assert_nothing_lost_or_said_twice(run: Run, rounds: int) -> None:
     for record in run.history():  # the training metrics are in the checkpoint, so they survive the server
         if record["outcome"] == "Committed":
             assert record["full"] == 3
-            assert record["train"]["loss"] == pytest.approx(1 / record["round"])
-            assert record["evaluate"]["loss"] == pytest.approx(1 / (1 + record["round"]))
+            assert record["train"]["loss"] == round(1 / record["round"], 3)
+            assert record["evaluate"]["loss"] == round(1 / (1 + record["round"]), 3)
     released: dict[tuple[str, str, int], set[float]] = {}
     for history in histories(run):
         assert history == run.history()[: len(history)], "what had been released has changed"

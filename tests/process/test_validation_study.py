@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +14,6 @@ from commands import umbel
 from manifests import job_manifest
 from scipy.special import expit, logit
 from sklearn.metrics import brier_score_loss, recall_score, roc_auc_score
-from statsmodels.stats.proportion import proportion_confint
 
 from umbel import Run
 
@@ -76,37 +74,23 @@ def run_study(**spec: Any) -> str:
     Path("job.yaml").write_text(yaml.safe_dump(job_manifest("study", spec)))
     output = umbel("run", "job.yaml", *(f"--data={name}={name}.csv" for name in HOSPITALS), "--out", "run")
     umbel("report", "run", "--export", "results")
-    assert Run("Complete", "", Path("run")).warnings == []
+    (warning,) = Run("Complete", "", Path("run")).warnings
+    assert warning.startswith("no pooled value for auc_new, new_rule: ")
     return output
 
 
 def test_nothing_that_is_published_gives_the_missing_patients_outcome(patients: pd.DataFrame) -> None:
     output = run_study(privacy={"secureAggregation": "Everyone"})
-    known = patients.dropna()
     estimates = pd.DataFrame(Run("Complete", "", Path("run")).estimates)
-    values = estimates.query("statistic == 'value' and subgroup == ''").set_index("metric")
-    assert values.value["auc_old"] == pytest.approx(roc_auc_score(patients.died, patients.old), abs=0.001)
-    assert values.value["rule"] == pytest.approx(recall_score(patients.died, patients.old > 0.3))
-    assert values.value["auc_new"] == round(roc_auc_score(known.died, known.new), 2)
-    assert "Report all metrics on the same patients" in output
+    values = estimates.query("statistic == 'value' and subgroup == ''").set_index("metric").value
+    assert values["auc_old"] == pytest.approx(roc_auc_score(patients.died, patients.old), abs=0.001)
+    assert values["rule"] == round(recall_score(patients.died, patients.old > 0.3), 3)
+    assert "measure all metrics on the same examples" in " ".join(output.split())
 
-    # The partial metrics have no counts anywhere.
-    partial = estimates[estimates.metric.isin(["auc_new", "new_rule"])]
-    assert set(partial.statistic) == {"value"}
-    assert partial.query("subgroup != ''").examples.isna().all()
-    external = json.loads(next(Path("run").rglob("history.jsonl")).read_text())["external"]
-    assert [external["pooled"][name].keys() for name in partial.metric.unique()] == [{"interval", "fewerExamples"}] * 2
-    tables = {file.stem: file.read_text("utf-8") for file in Path("results").glob("*.csv")}
-    naming = {name for name, text in tables.items() if "auc_new" in name + text or "new_rule" in name + text}
-    assert naming == {"estimates", "metrics", "by-silo", "forest-subgroup-auc_new", "forest-subgroup-new_rule"}
-
-    # Its digits fit a patient who has survived as well as one who has died.
-    published = tuple(values.loc["new_rule", ["value", "low", "high"]])
-    found = int((patients.died.astype(bool) & (patients.new > 0.3)).sum())
-    for deaths in (known.died.sum(), known.died.sum() + 1):
-        numbers = (found / deaths, *proportion_confint(found, deaths, method="wilson"))
-        assert numbers == pytest.approx(published, abs=0.0055)
-    assert np.round(published, 2).tolist() == list(published)
+    # The metrics that lack the patient have no numbers anywhere.
+    assert set(estimates.metric) == {"auc_old", "rule"}
+    files = [*Path("run").rglob("history.jsonl"), *Path("results").glob("*.csv")]
+    assert [file.name for file in files if "new" in file.name + file.read_text("utf-8")] == []
 
 
 def test_each_consenting_hospital_gets_its_calibration(patients: pd.DataFrame) -> None:
@@ -126,6 +110,6 @@ def test_each_consenting_hospital_gets_its_calibration(patients: pd.DataFrame) -
                 "observed_expected": rows.died.sum() / rows[model].sum(),
                 "brier": brier_score_loss(rows.died, rows[model]),
             }
-            assert published == pytest.approx(expected, abs=0.001)
+            assert published == pytest.approx(expected, abs=0.001, rel=0.0055)  # three digits
     assert "auc_old: observed / expected by silo" in Path("run/report.html").read_text("utf-8")
     assert Path("results/forest-observed_expected-auc_old.svg").exists()

@@ -216,6 +216,7 @@ class Case:
             "privacy": {"allowIndividualRelease": True, "allowSmallCohort": True, "minCohort": self.min_cohort},
             **self.study(),
         }
+        spec["privacy"]["minExamples"] = 1  # so that all digits are published, and can be compared
         if self.rescales:
             spec["rounds"]["partialUpdates"] = "Rescale"
         if self.masks:

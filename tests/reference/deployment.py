@@ -399,3 +399,6 @@ class Deployment:
         self.may_crash("before the release", record.round)
         self.board = self.board.after(record)
         await self.save(state)
+
+    async def publish_results(self, results, state) -> None:
+        await self.save(state)

@@ -46,7 +46,7 @@ def test_the_record_has_all_that_the_release_published(file: Path, tmp_path: Pat
     record = parse((tmp_path / "run/server/state/history.jsonl").read_text())
     released = parse(file.read_text())
     values = released["external"]["metrics"]
-    values["auc"] = round(values["auc"], 3)  # more digits could reveal a small group's outcomes
+    values |= {name: round(value, 3) for name, value in values.items()}  # more digits could reveal patients' outcomes
     assert kept(released, record), record
 
 

@@ -57,7 +57,7 @@ def test_releases_work_together(release: Path, tmp_path: Path) -> None:
     for record, other in zip(before.history, today.history, strict=True):
         assert other.keys() >= record.keys()
         for phase in ("train", "evaluate"):
-            assert other[phase] == pytest.approx(record[phase])
+            assert other[phase] == pytest.approx(record[phase], rel=5e-3)  # three digits
     for silo in SILOS:
         assert today.models[silo].keys() == {"shared", "head.offset", "seen", "mean"}
         for name, array in before.models[silo].items():

@@ -84,7 +84,7 @@ def test_published_names_keep_their_values_through_a_restart(tmp_path: Path, pri
     study.mark("silo-1", "dies")
     run = study.run("train.py", "{data}", metrics=METRICS, privacy=privacy)
     assert read_returned(run) == pytest.approx({"loss": np.nan, "test_loss": TEST_LOSS}, nan_ok=True)
-    assert read_recorded(run) == pytest.approx({"loss": MEAN_N / 2, "test_loss": TEST_LOSS})
+    assert read_recorded(run) == {"loss": round(MEAN_N / 2, 2), "test_loss": round(TEST_LOSS, 1)}
 
 
 @pytest.mark.parametrize(

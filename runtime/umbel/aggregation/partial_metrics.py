@@ -2,8 +2,8 @@
 
 A metric is *partial* if it covers fewer than all evaluated examples. Its class counts, subtracted from those of a
 complete metric, would be the outcomes of the other patients, and so would the counts that follow from exact digits.
-So it keeps only a rounded value and interval. Metrics that count pairs are partial only by silo. Pooled, they have
-their own rules.
+So it keeps only a rounded value and interval, unless the gate withholds it. Metrics that count pairs are partial only
+by silo. Pooled, they have their own rules.
 
 The functions take and return parts of a round's record as JSON, so that they also apply to the stored records of
 earlier releases.
@@ -15,6 +15,7 @@ import math
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
+from umbel.aggregation.digits import round_value
 from umbel.aggregation.metric_total import CAVEATS, FEWER_EXAMPLES, OWN_COUNT, accuracy_interval
 from umbel.sdk.metric_kinds.base import Details
 from umbel.sdk.metric_kinds.intervals import DECIMALS, locate_leading_digit, round_to_two_digits
@@ -65,7 +66,7 @@ def coarsen_evaluation(record: Json) -> dict[str, Any]:
 
 
 def coarsen_stored_evaluation(record: Json) -> dict[str, Any]:
-    """Like `coarsen_evaluation`, for the record of any release. A record of this release stays as it is."""
+    """Like `coarsen_evaluation`, for the record of any release. A record that has passed the gate stays as it is."""
 
     def hide_counts(results: Json) -> Json:
         if PARTIAL in results or "pooled" not in results:
@@ -79,7 +80,38 @@ def coarsen_stored_evaluation(record: Json) -> dict[str, Any]:
         checked["external"] = hide_counts(record["external"])
     if record.get("bySilo"):
         checked["bySilo"] = {silo: hide_counts(own) for silo, own in record["bySilo"].items()}
-    return coarsen_evaluation(checked)
+    return _round_stored_numbers(coarsen_evaluation(checked))
+
+
+def _round_stored_numbers(record: dict[str, Any]) -> dict[str, Any]:
+    """Rounds the test silos' rank statistics and mean risks, of which release 0.9 stored all digits."""
+    by_silo = record.get("bySilo") or {}
+    tested = [record.get("external") or {}, *by_silo.values()]
+    kinds = {name: kind for results in tested for name, kind in results.get("kinds", {}).items()}
+
+    def round_rank(name: str, value: float) -> float:
+        return value if value == round_value(value) else _round_rank_statistic(kinds.get(name, PLAIN), value)
+
+    def round_results(results: Json) -> Json:
+        if results.get("role", "Evaluate") != "Evaluate":
+            return results
+        pooled = {name: _round_mean_risks(details) for name, details in results.get("pooled", {}).items()}
+        values = {name: round_rank(name, value) for name, value in results["metrics"].items()}
+        return {**results, "metrics": values, **({"pooled": pooled} if pooled else {})}
+
+    def round_row(row: Json) -> Json:
+        metrics = {name: {**own, "value": round_rank(name, own["value"])} for name, own in row["metrics"].items()}
+        return {**row, "metrics": metrics}
+
+    rounded = {
+        "external": record.get("external") and round_results(record["external"]),
+        "bySilo": {silo: round_results(own) for silo, own in by_silo.items()},
+        "subgroups": {
+            variable: {"rows": list(map(round_row, published["rows"]))} if "rows" in published else published
+            for variable, published in (record.get("subgroups") or {}).items()
+        },
+    }
+    return record | {key: part for key, part in rounded.items() if part}
 
 
 def find_close_counts(counts: Mapping[str, int], min_examples: float) -> set[str]:
@@ -131,15 +163,11 @@ def _coarsen_results(results: Json, partial: Collection[str], kinds: Mapping[str
     """Coarsens the results of one test silo, or the pooled ones."""
     if PARTIAL in results:
         return results
-    values = {}
+    values = dict(results["metrics"])
     intervals = dict(results["intervals"])
-    pooled = {name: _round_mean_risks(details) for name, details in results.get("pooled", {}).items()}
-    for name, value in results["metrics"].items():
-        kind = kinds.get(name, PLAIN)
-        if name not in partial:
-            values[name] = _round_complete(kind, value)
-            continue
-        values[name], interval = _round_partial(name, kind, value, intervals.get(name, ()))
+    pooled = dict(results.get("pooled", {}))
+    for name in values.keys() & partial:
+        values[name], interval = _round_partial(name, kinds.get(name, PLAIN), values[name], intervals.get(name, ()))
         if interval:
             intervals[name] = interval
         if name in pooled:
@@ -155,7 +183,7 @@ def _coarsen_rows(published: Json, partial: Collection[str], kinds: Mapping[str,
     def coarsen(name: str, numbers: Json) -> Json:
         kind = kinds.get(name, PLAIN)
         if name not in partial:
-            return {**numbers, "value": _round_complete(kind, numbers["value"])}
+            return numbers
         value, interval = _round_partial(name, kind, numbers["value"], numbers.get("interval", ()))
         return {"examples": None, "value": value, **_keep_caveats(numbers)} | (
             {"interval": interval} if interval else {}
@@ -181,7 +209,7 @@ def _round_mean_risks(details: Json) -> Json:
     return {**details, "groups": groups}
 
 
-def _round_complete(kind_name: str, value: float) -> float:
+def _round_rank_statistic(kind_name: str, value: float) -> float:
     kind = find_kind(kind_name)
     return round(value, DECIMALS) + 0.0 if kind and kind.is_rank_statistic else value
 
@@ -189,7 +217,7 @@ def _round_complete(kind_name: str, value: float) -> float:
 def _round_partial(name: str, kind_name: str, value: float, interval: Sequence[float]) -> tuple[float, list[float]]:
     """Rounds to the leading digit of the interval's half-width, or to two significant digits without an interval."""
     if not interval:
-        return _round_complete(kind_name, round_to_two_digits(value)), []
+        return _round_rank_statistic(kind_name, round_to_two_digits(value)), []
     low, high = interval
     half_width = high / 2 - low / 2
     decimals = locate_leading_digit(half_width) if half_width else DECIMALS

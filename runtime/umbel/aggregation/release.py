@@ -1,4 +1,4 @@
-"""Decides which metrics of the silos may be published. Only weighted means and pooled metrics ever are.
+"""Sums the silos' metrics, and releases those that pass the privacy thresholds. `umbel.core.gate` then publishes them.
 
 - Only metrics that the job declares are released.
 - Values outside a declared range are clipped to it. NaN, and infinity without a range, are left out.
@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter, defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from fractions import Fraction
 from typing import Any
@@ -32,7 +32,21 @@ BELOW_MIN_EXAMPLES = "below_min_examples"
 REPEATED = "repeated"
 INCONSISTENT = "inconsistent"  # the silos compute a metric in different ways
 NOT_UNMASKED = "not_unmasked"  # the secure sum of the metrics has failed
-REASONS = (NOT_FINITE, UNDECLARED, BELOW_MIN_COHORT, BELOW_MIN_EXAMPLES, REPEATED, INCONSISTENT, NOT_UNMASKED)
+MISSING_SILO = "missing_silo"  # the round or evaluation lacks a silo, so it shows only its loss
+INCOMPLETE = "incomplete"  # counts the next two
+LACKS_SILO = "lacks_silo"  # a silo has taken part without a value for the metric
+LACKS_EXAMPLES = "lacks_examples"  # a metric with classes covers only some of the examples
+REASONS = (
+    NOT_FINITE,
+    UNDECLARED,
+    BELOW_MIN_COHORT,
+    BELOW_MIN_EXAMPLES,
+    REPEATED,
+    INCONSISTENT,
+    NOT_UNMASKED,
+    MISSING_SILO,
+    INCOMPLETE,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,7 +171,7 @@ class Reducer:
 
 
 class Releaser:
-    """The gate through which a job's metrics are published. It remembers what it has released."""
+    """Applies the privacy thresholds to a job's metrics. It remembers what it has released."""
 
     def __init__(
         self, ranges: Mapping[str, tuple[float, float]], floors: Floors, *, at_test_silos: bool = False
@@ -170,12 +184,12 @@ class Releaser:
     def reducer(self) -> Reducer:
         return Reducer(self._ranges)
 
-    def remember(self, phase: str, version: int, names: Mapping[str, float]) -> None:
+    def remember(self, phase: str, version: int, names: Iterable[str]) -> None:
         """Note metrics that were released for a model version, in this process or an earlier one."""
         for name in names:
             self._released[phase, name] = max(version, self._released.get((phase, name), -1))
 
-    def take_back(self, phase: str, version: int, names: Mapping[str, float]) -> None:
+    def take_back(self, phase: str, version: int, names: Iterable[str]) -> None:
         """Undo `release` for metrics that never left the process, because the round could not be recorded."""
         for name in names:
             self._released[phase, name] = version - 1

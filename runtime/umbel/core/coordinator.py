@@ -140,6 +140,7 @@ class Coordinator:
             "settings": self._settings,
             **({"published": dict(self.recorder.published)} if self.recorder.published else {}),
             **self.columns.state(),
+            **self.recorder.gate.state(),
             **self.recorder.gains.state(),
             **self.recorder.score_noise.state(),
         }
@@ -335,7 +336,7 @@ class Coordinator:
             raise AssertionError("the sum holds other updates than the round")
         if not result.finite:
             return await self._roll_back(action, reasons.NOT_FINITE if result.readable else reasons.CHECKPOINT_FAILED)
-        self.recorder.commit(record, result)
+        self.recorder.commit(record, result, listed=self.engine.trainers)
         record.restored_round = engine.get("restored_round", 0)
         if engine.get("closing_round") == action.round:
             self.recorder.note_closing(record, result)
@@ -369,7 +370,7 @@ class Coordinator:
         released = recorder.close_evaluation(record, action)
         new_best = recorder.describe_if_best(released.values, action.comparison)
         if new_best and not action.is_initial:
-            await self._storage.keep_best(record, new_best)
+            await self._storage.keep_best(record, {**new_best, "shown": record.evaluate.get(new_best["metric"])})
         record.lap("evaluate", host.clock())
         self._note_idle_time(record, "evaluate")
         withheld = recorder.explain_withheld(record, released)
@@ -378,6 +379,7 @@ class Coordinator:
     async def _release(self, action: do.Release, engine: Snapshot) -> None:
         record = self.recorder.record_of(action.round, self._host.clock(), self._host.date())
         self.recorder.unreleased = None
+        self.recorder.gate.note_release(record)
         await self._publish(record, engine)
         self.recorder.best = record.best or self.recorder.best
         self.recorder.note_released(record.round, record.evaluate)
@@ -388,6 +390,9 @@ class Coordinator:
         await self._storage.publish(record, self.state(engine))
 
     async def _save(self, action: do.SaveState | do.Finish, engine: Snapshot) -> None:
-        await self._storage.save(self.state(engine))
+        if isinstance(action, do.Finish) and (results := self.recorder.gate.list_final_results()):
+            await self._storage.publish_results(results, self.state(engine))
+        else:
+            await self._storage.save(self.state(engine))
         if isinstance(action, do.Finish):
             self._host.finish(action)

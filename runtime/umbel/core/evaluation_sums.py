@@ -14,7 +14,7 @@ them. So the smaller one of B and C withholds its count too.
 A test silo's calibration is withheld if its scores have few levels, since it could be solved for the outcomes at each
 level. That does not depend on the counts, so no other silo's table can be solved and subtracted from the pooled one.
 
-Everything that the test silos publish then passes through `umbel.aggregation.partial_metrics`.
+The test silos' results then pass through `umbel.aggregation.partial_metrics`, and all results through the gate.
 """
 
 from __future__ import annotations
@@ -49,6 +49,7 @@ class EvaluationSums:
 
     Attributes:
         training: The pooled sums of the training silos.
+        test: Those of the test silos.
     """
 
     def __init__(self, job: FederatedJob, new_reducer: Callable[[], Reducer]) -> None:
@@ -56,15 +57,15 @@ class EvaluationSums:
         self._spec = job.spec
         self._test_silos = job.spec.test_silos
         self._new_reducer = new_reducer
-        self._external = new_reducer()
-        self._external.subgroups = with_missing(job.spec.results.subgroups)
+        self.test = new_reducer()
+        self.test.subgroups = with_missing(job.spec.results.subgroups)
         self._by_silo: dict[str, dict[str, Any]] = {}
         self._class_metrics: set[str] = set()  # the metrics that tell how many examples a class has
         self._withheld: set[tuple[str, str]] = set()  # (role, metric) if a silo has it withheld for a rare class
 
     def add(self, silo: str, examples: int, metrics: Mapping[str, float]) -> None:
         is_test = silo in self._test_silos
-        pooled = self._external if is_test else self.training
+        pooled = self.test if is_test else self.training
         if self._spec.results.by_silo:
             silo_sums = self._new_reducer()
             min_examples = self._spec.privacy.min_examples
@@ -91,7 +92,7 @@ class EvaluationSums:
     def take_unmasked(self, sums: Reducer) -> None:
         """Takes the secure sum in place of the silos' reports, which have no metrics then."""
         if self._spec.only_evaluates:
-            self._external = sums
+            self.test = sums
         else:
             self.training = sums
 
@@ -106,12 +107,6 @@ class EvaluationSums:
     def subgroups(self) -> dict[str, Any]:
         """Returns the rows of each variable of spec.results.subgroups, or why it is withheld."""
         return self._published["subgroups"]
-
-    @property
-    def released_external(self) -> ReleasedMetrics:
-        """The test silos' pooled metrics, with the values of `external`."""
-        published = self.external()
-        return replace(self._exact_external, values=published.get("metrics", {}), pooled=published.get("pooled", {}))
 
     @cached_property
     def _published(self) -> dict[str, dict[str, Any]]:
@@ -142,15 +137,16 @@ class EvaluationSums:
         return chosen
 
     @cached_property
-    def _exact_external(self) -> ReleasedMetrics:
-        rare = _find_rare_class_metrics(self._external, self._spec.privacy.min_examples)
-        return self._release(self._external, rare, min_cohort=self._spec.privacy.min_cohort)
+    def exact_external(self) -> ReleasedMetrics:
+        """The test silos' pooled metrics that pass the thresholds."""
+        rare = _find_rare_class_metrics(self.test, self._spec.privacy.min_examples)
+        return self._release(self.test, rare, min_cohort=self._spec.privacy.min_cohort)
 
     def _summarize_external(self) -> dict[str, Any]:
         if not self._test_silos:
             return {}
-        sums = self._external
-        released = self._exact_external
+        sums = self.test
+        released = self.exact_external
         results = {"silos": sums.members, "missing": len(self._test_silos) - sums.members, **_summarize(released, sums)}
         if released.values:
             results["kinds"] = _get_kinds(released, sums)
@@ -166,11 +162,11 @@ class EvaluationSums:
 
     def _merge_subgroups(self, by_silo: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
         spec = self._spec
-        if not (spec.results.subgroups and self._external.members):
+        if not (spec.results.subgroups and self.test.members):
             return {}
-        sums = self._external
+        sums = self.test
         min_cohort = spec.privacy.min_cohort
-        published: Iterable[str] = self._exact_external.values
+        published: Iterable[str] = self.exact_external.values
         is_one_silo = spec.results.by_silo and len(spec.silos) == 1  # it has consented to results under its name
         if is_one_silo:
             min_cohort = 1

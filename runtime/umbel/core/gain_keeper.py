@@ -7,7 +7,7 @@ For the same reason, differences that come without masks are blurred here. Under
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -42,10 +42,19 @@ class GainKeeper:
         saved: The coordinator's state from an earlier process.
         simulated: Whether the job is a simulation. One user then has all the silos' data, so the gains stay exact, as
             they do with results by silo.
+        round_value: Rounds a number for publication.
     """
 
-    def __init__(self, job: FederatedJob, saved: Mapping[str, Any], *, simulated: bool = False) -> None:
+    def __init__(
+        self,
+        job: FederatedJob,
+        saved: Mapping[str, Any],
+        *,
+        simulated: bool = False,
+        round_value: Callable[[float], float] = float,
+    ) -> None:
         spec = job.spec
+        self._round_value = round_value
         self._baselines = tuple(dict.fromkeys(spec.results.compare_with or ()))
         self._by_silo = spec.results.by_silo
         self._test_silos = spec.test_silos
@@ -143,6 +152,7 @@ class GainKeeper:
                     gain["reason"] = f"{have} {what}, and {self._needed} are needed"
                 else:
                     gain |= total.summarize(self._directions[metric])
+                    gain |= {key: self._round_value(gain[key]) for key in ("difference", "low", "high")}
                 gains.append(gain)
         return gains
 

@@ -5,7 +5,7 @@ A server awaits threads and files in these methods. A simulation waits for nothi
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import Any, Protocol, TypeVar
 
 from umbel.core.round_record import RoundRecord
@@ -58,6 +58,9 @@ class Storage(Protocol):
 
     async def publish(self, record: RoundRecord, state: SavedState) -> None:
         """Saves the state, and then makes the round visible."""
+
+    async def publish_results(self, results: Sequence[Mapping[str, Any]], state: SavedState) -> None:
+        """Saves the state of a job that has ended, and then makes its final results visible."""
 
 
 def complete(step: Step) -> None:

@@ -1,4 +1,4 @@
-"""Fills the record of each round: sums the silos' metrics, and keeps the metrics that pass the privacy thresholds."""
+"""Fills the record of each round: sums the silos' metrics, and passes them through the thresholds and the gate."""
 
 from __future__ import annotations
 
@@ -14,9 +14,10 @@ from umbel.aggregation.score_noise import ScoreNoise
 from umbel.core.best import describe_if_best
 from umbel.core.evaluation_sums import EvaluationSums
 from umbel.core.gain_keeper import GainKeeper
+from umbel.core.gate import Gate
 from umbel.core.global_model import Arrival
 from umbel.core.round_record import RoundRecord
-from umbel.core.script_metrics import CHANGED, UNCHANGED, PublishedMetrics
+from umbel.core.script_metrics import CHANGED, UNCHANGED, PublishedMetrics, list_evaluated
 from umbel.core.withheld_metrics import explain_withheld
 from umbel.job import FederatedJob
 from umbel.privacy.noise import Noise
@@ -55,7 +56,8 @@ class Recorder:
         self.best: Mapping[str, Any] = board.get("best", {})
         self._published = PublishedMetrics(saved)
         self.idle_since = now
-        self.gains = GainKeeper(job, saved, simulated=simulated)
+        self.gate = Gate(job, saved, simulated=simulated)
+        self.gains = GainKeeper(job, saved, simulated=simulated, round_value=self.gate.round_value)
         self.score_noise = ScoreNoise(job, saved, simulated=simulated)
         self._job = job
         self._scalars = scalars
@@ -64,8 +66,8 @@ class Recorder:
         self.pooled: tuple[int, Mapping[str, float]] = (0, {})  # for the silos: the newest released evaluation
         for record in board.get("rounds", ()):
             self.note_released(record["round"], record["evaluate"])
-            for phase in ("train", "evaluate"):
-                self._releaser.remember(phase, record["round"], record[phase])
+            self._releaser.remember("train", record["round"], record["train"])
+            self._releaser.remember("evaluate", record["round"], list_evaluated(record))
         self._open = RoundRecord(0, 0, 0.0)  # the latest attempt
         self._unsent_tasks = 0
         self._training = self._releaser.reducer()
@@ -143,7 +145,8 @@ class Recorder:
         record.counts = action.outcomes
         return record
 
-    def commit(self, record: RoundRecord, result: RoundResult) -> None:
+    def commit(self, record: RoundRecord, result: RoundResult, *, listed: int) -> None:
+        """Records a round's training. ``listed`` is the job's number of training silos."""
         record.outcome = "Committed"
         record.set_metrics("train", self._releaser.release("train", record.round, self._training))
         # The number of examples is None if the round is below the privacy thresholds. Then these are withheld too.
@@ -153,6 +156,7 @@ class Recorder:
         if record.examples is not None and not self._noised:  # these counts have no noise
             counts = {**result.departures, RESCALE_CAP: self._rescale_capped, SITE_WEIGHT: self._site_weighted}
             record.departures = {kind: count for kind, count in counts.items() if count}
+        self.gate.pass_training(record, self._training, listed=listed)
         self.unreleased = record
 
     def note_closing(self, record: RoundRecord, result: RoundResult) -> None:
@@ -161,7 +165,7 @@ class Recorder:
 
     def undo_commit(self, record: RoundRecord) -> None:
         """Undoes `commit` for a round that could not be stored."""
-        self._releaser.take_back("train", record.round, record.train)
+        self._releaser.take_back("train", record.round, self._training.sums)
         record.forget_values()
         self.unreleased = None
 
@@ -211,6 +215,7 @@ class Recorder:
         return self.unreleased
 
     def close_evaluation(self, record: RoundRecord, action: do.CloseEvaluation) -> ReleasedMetrics:
+        """Stores in ``record`` what the evaluation may publish, and returns the exact values that decide."""
         self.evaluating = False
         released = self._releaser.release("evaluate", record.round, self._evaluation.training)
         released = replace(released, pooled=self.score_noise.apply(released.pooled))
@@ -221,7 +226,9 @@ class Recorder:
             record.external = {**record.external, "pooled": self.score_noise.apply(record.external["pooled"])}
         record.omitted = self._evaluation.count_omitted_training_silos(released)
         record.subgroups = self._evaluation.subgroups()
+        self.gate.pass_test_silos(record, self._evaluation.test)
         if action.only_tests:
+            self.gate.pass_single_silos(record)
             self._published.complete_late_test(record)
             return released
         record.set_metrics("evaluate", released)
@@ -229,16 +236,18 @@ class Recorder:
         if released.examples is not None:
             record.evaluation["examples"] = released.examples
         self.gains.close_evaluation(record, self._evaluation.training, kept=self._published.find_kept(record))
+        self.gate.pass_training_silos(record, self._evaluation.training)
+        self.gate.pass_single_silos(record)
         if self._job.spec.app.script and self._job.spec.only_evaluates:
-            self._published.add(record, self._evaluation.released_external)
+            self._published.add(record, self._evaluation.exact_external)
         elif self._job.spec.app.script:
             released = self._published.add(record, released)
         return released
 
     def explain_withheld(self, record: RoundRecord, released: ReleasedMetrics) -> dict[str, str]:
         """Returns the metrics of a closed evaluation that the job has to warn about, each with its cause."""
-        of_test_silos = self._evaluation.released_external.reasons if record.external else {}
-        return explain_withheld(self._job, record, {**of_test_silos, **released.reasons})
+        of_test_silos = self._evaluation.exact_external.reasons if record.external else {}
+        return explain_withheld(self._job, record, {**of_test_silos, **released.reasons, **self.gate.incomplete})
 
     def describe_if_best(self, values: Mapping[str, float], silos: do.Comparison) -> dict[str, Any]:
         return describe_if_best(self._job, values, self.best, silos)

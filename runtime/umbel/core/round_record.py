@@ -14,6 +14,7 @@ from umbel.rounds.actions import RoundOutcomes
 
 PHASES = ("gather", "train", "close", "checkpoint", "evaluate", "release")
 INITIAL_FILE = "initial.jsonl"  # beside history.jsonl, for the record of spec.evaluation.initial
+BY_METRIC = ("metrics", "intervals", "baselines", "kinds", "pooled", "omitted")  # the tables in a silo's results
 
 
 @dataclass
@@ -75,6 +76,7 @@ class RoundRecord:
     restored_round: int = 0
     closing: str = ""  # empty unless it is a closing round; see `umbel.core.script_metrics`
     kept_metrics: list[str] = field(default_factory=list)  # the names in ``evaluate`` that are from the round before
+    held_back: list[str] = field(default_factory=list)  # the evaluated metrics that the gate has left out
     is_initial: bool = False  # the record of spec.evaluation.initial, which is no round of the history; not saved
     mark: float = 0.0  # when the current phase began
     training_seconds: float = 0.0  # the sum for ``client_seconds`` while the round is open; not saved
@@ -108,6 +110,7 @@ class RoundRecord:
         self.restored_round = 0
         self.closing = ""
         self.kept_metrics = []
+        self.held_back = []
         self.evaluation.pop("examples", None)
 
     def withhold(self, reasons: Mapping[str, int]) -> None:
@@ -164,6 +167,7 @@ class RoundRecord:
             **({"restoredRound": self.restored_round} if self.restored_round else {}),
             **({"closing": self.closing} if self.closing else {}),
             **({"keptMetrics": list(self.kept_metrics)} if self.kept_metrics else {}),
+            **({"heldBack": list(self.held_back)} if self.held_back else {}),
             "examples": self.examples,
             "updateNorm": self.update_norm,
             "bytesUp": self.bytes_up,

@@ -12,18 +12,17 @@ from typing import Any
 
 from umbel.aggregation.partial_metrics import PARTIAL, coarsen_stored_evaluation
 from umbel.aggregation.release import ReleasedMetrics
-from umbel.core.round_record import RoundRecord
+from umbel.core.round_record import BY_METRIC, RoundRecord
 
 # The values of `RoundRecord.closing`.
 CHANGED = "Changed"
 UNCHANGED = "Unchanged"
 
 KEPT_EXAMPLES = "keptExamples"  # beside "examples" in a record: the number of examples behind the kept metrics
-BY_METRIC = ("metrics", "intervals", "baselines", "kinds", "pooled", "omitted")  # the tables in a silo's results
 
 
 class PublishedMetrics:
-    """The values that the server sends to scripts with each task.
+    """The exact values that the server sends to scripts with each task.
 
     Args:
         saved: The coordinator's saved state, or {} for a new job.
@@ -35,18 +34,18 @@ class PublishedMetrics:
 
     def __init__(self, saved: Mapping[str, Any]) -> None:
         self.values: Mapping[str, float] = saved.get("published", {})
-        evaluated = [record for record in saved.get("board", {}).get("rounds", ()) if record["evaluate"]]
+        evaluated = [record for record in saved.get("board", {}).get("rounds", ()) if list_evaluated(record)]
         self._previous: Mapping[str, Any] = coarsen_stored_evaluation(evaluated[-1]) if evaluated else {}
 
     def find_kept(self, record: RoundRecord) -> list[str]:
         """Returns the names that keep their values from the round before, given the record of a new evaluation."""
         follows_evaluation = self._previous.get("round") == record.round - 1
         if record.closing == UNCHANGED and record.evaluation["silos"] and follows_evaluation:
-            return sorted(self._previous["evaluate"])
+            return list_evaluated(self._previous)
         return []
 
     def add(self, record: RoundRecord, released: ReleasedMetrics) -> ReleasedMetrics:
-        """Takes in an evaluation that is stored in ``record``, and returns the part that may decide anything."""
+        """Takes in an evaluation whose record has passed the gate, and returns the part that may decide anything."""
         if not record.closing:
             self.values = {**self.values, **released.values}
             self._previous = record.to_json()
@@ -64,6 +63,7 @@ class PublishedMetrics:
             return
         record.evaluate = dict(previous["evaluate"])
         record.evaluation = dict(previous["evaluation"])
+        record.held_back = list(previous.get("heldBack", ()))
         record.pooled = dict(previous.get("pooled", {}))
         record.omitted = dict(previous.get("omitted", {}))
         record.noise = dict(previous.get("noise", {}))
@@ -72,10 +72,16 @@ class PublishedMetrics:
             record.external = dict(previous["external"])
 
 
+def list_evaluated(record: Mapping[str, Any]) -> list[str]:
+    """Returns the names of a stored record's evaluated metrics, also of those that it does not show."""
+    return sorted({*record["evaluate"], *record.get("heldBack", ())})
+
+
 def _carry_over(previous: Mapping[str, Any], record: RoundRecord, names: list[str]) -> None:
     """Copies all that the ``previous`` record has about these metrics: pooled, by silo, and of the test silos."""
     record.kept_metrics = names
-    record.evaluate = {**record.evaluate, **previous["evaluate"]}
+    record.evaluate = _replace_entries(record.evaluate, previous["evaluate"], names)
+    record.held_back = sorted({*record.held_back, *names} - record.evaluate.keys())
     record.pooled = _replace_entries(record.pooled, previous.get("pooled", {}), names)
     record.omitted = _replace_entries(record.omitted, previous.get("omitted", {}), names)
     if "examples" in previous["evaluation"]:

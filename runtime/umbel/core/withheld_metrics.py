@@ -4,7 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from umbel.aggregation.release import BELOW_MIN_COHORT, BELOW_MIN_EXAMPLES, INCONSISTENT, NOT_FINITE
+from umbel.aggregation.release import (
+    BELOW_MIN_COHORT,
+    BELOW_MIN_EXAMPLES,
+    INCONSISTENT,
+    LACKS_EXAMPLES,
+    LACKS_SILO,
+    NOT_FINITE,
+)
 from umbel.aggregation.subgroup_rows import AFTER_DROPOUTS
 from umbel.core.round_record import RoundRecord
 from umbel.job import FederatedJob
@@ -16,6 +23,8 @@ from umbel.sdk.pooled import TOO_LARGE
 CODE_FAULTS = {
     TOO_LARGE: "a silo's counts exceed the size limit; round the scores, or use fewer classes, subgroups or metrics",
     INCONSISTENT: "the silos differ in its function, its arguments or their number of labels; measure it alike",
+    LACKS_SILO: "a silo has no value for it, or one that is not finite; let every silo report it",
+    LACKS_EXAMPLES: "it covers only some of the reported examples; measure all metrics on the same examples",
 }
 # Metrics are an evaluation job's only result, so such a job also warns about these.
 THRESHOLDS = {
@@ -24,6 +33,7 @@ THRESHOLDS = {
     NOT_FINITE: "it is undefined or infinite on the pooled data, like the AUC of one class",
 }
 WITHOUT_VALUE = " (a silo has none without examples, or for a concordance without a comparable pair)"
+ON_ENOUGH = ", on at least spec.privacy.minExamples examples"
 IN_NO_SILO = "no silo has a value with spec.privacy.minExamples examples, and as many of each class"
 
 
@@ -31,10 +41,12 @@ def explain_withheld(job: FederatedJob, record: RoundRecord, reasons: Mapping[st
     """Returns the text of a warning for each withheld metric or subgroup variable that deserves one.
 
     Args:
-        reasons: Why each metric was withheld, from `ReleasedMetrics.reasons`.
+        reasons: Why each metric was withheld, from `ReleasedMetrics.reasons` and `Gate.incomplete`.
     """
     spec = job.spec
     causes = {name: CODE_FAULTS[reason] for name, reason in reasons.items() if reason in CODE_FAULTS}
+    if spec.results.by_silo:
+        causes |= {name: causes[name] + ON_ENOUGH for name, reason in reasons.items() if reason == LACKS_SILO}
     if not (spec.only_evaluates and record.external["silos"]):
         return causes
     # A job with fewer silos than minCohort has no pooled results, only results by silo.

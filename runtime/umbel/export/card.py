@@ -172,6 +172,8 @@ def _describe_training(record: Record) -> Iterator[str]:
             yield f"These metrics measure {measured} on the participants' held-out data."
             if (pooled := record.get("pooledMetrics")) is not None:  # records before 0.9 do not say
                 yield from describe_labels({name: POOLED if name in pooled else MEAN_OVER_SILOS for name in metrics})
+            if missing := record.get("missingSilos"):
+                yield f"They lack {missing} of the silos. Such an evaluation may publish only its loss."
         yield from _tabulate_metrics(metrics, record.get("metricNoise", {}))
     else:
         yield "The job has published no evaluation of this model."

@@ -12,7 +12,7 @@ from umbel.privacy.counts import ACCURACY
 from umbel.report.metric_notes import list_caveats
 from umbel.report.models import name_model, select_results
 from umbel.report.parts import section, table
-from umbel.report.records import Record, SiloResults
+from umbel.report.records import ONLY_LOSS, Record, SiloResults, find_last_complete, incomplete
 from umbel.report.validation.estimates import VALUE, choose_decimals, estimate_lines, format_count, list_silo_estimates
 
 TEST_SILOS_NOTE = "Test silos took no part in training or model selection in this job."
@@ -30,12 +30,11 @@ POOLED = "(pooled)"
 
 
 def shown_records(records: Sequence[Record]) -> list[Record]:
-    """Returns the last evaluation with such results, after that of the best model if the job keeps another one."""
+    """Returns the last evaluation with such results, after that of the best model if the job keeps another one, and
+    after the last complete one if it has only a loss."""
     having = [record for record in records if record.by_silo or record.external]
-    best = [record for record in having if record.best]
-    if best and not having[-1].best:
-        return [best[-1], having[-1]]
-    return having[-1:]
+    chosen = [*[record for record in having if record.best][-1:], *find_last_complete(having), *having[-1:]]
+    return [record for record in having if any(record is other for other in chosen)]
 
 
 def select_reported(records: Sequence[Record]) -> list[Record]:
@@ -132,7 +131,9 @@ def _title(record: Record, model: str) -> str:
     what = "Results by silo" if record.by_silo else "Results of the test silos"
     missing = record.external.missing if record.external else 0
     without = f", without {missing} test silo{'s' if missing > 1 else ''} that did not evaluate" if missing else ""
-    return what + model + without
+    remarks = [f", so {ONLY_LOSS}"] if record.test_shows_only_loss else []
+    remarks += [f"; {remark}" for remark in incomplete(record)]
+    return what + model + without + "".join(remarks)
 
 
 def name_table(record: Record, records: Sequence[Record]) -> str:

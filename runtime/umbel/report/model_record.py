@@ -27,7 +27,7 @@ def _list_unmeasured(record: Record) -> list[str]:
     """Returns the metrics that a script's job has declared, and that its evaluated model lacks."""
     spec = record["manifest"]["spec"]
     metrics = record["metrics"]
-    if not (spec["app"].get("script") and metrics["evaluate"]):
+    if not (spec["app"].get("script") and metrics["evaluate"]) or "missingSilos" in record:
         return []
     declared = {metric["name"] for metric in spec.get("metrics", ())}
     return sorted(declared - {LOSS, *metrics["train"], *metrics["evaluate"]})

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from umbel.report.parts import section, table
-from umbel.report.records import LOSS, Record, evaluated_metrics, incomplete
+from umbel.report.records import LOSS, Record, evaluated_metrics, find_last_complete, incomplete, incomplete_test
 
 CHOSEN = "spec.model.keep selected the best of the trained models, so the value of the selection metric is optimistic."
 
@@ -16,9 +16,10 @@ def find_best(records: Sequence[Record]) -> Record | None:
 
 
 def select_results(candidates: Sequence[Record], records: Sequence[Record]) -> list[Record]:
-    """Returns those ``candidates`` that are of the initial or the best model, and the newest one."""
-    best = find_best(records)
-    return [record for record in candidates if record.round == 0 or record is best or record is candidates[-1]]
+    """Returns those ``candidates`` that are of the initial or the best model, and the newest one. If the last model
+    has only a loss, the last complete evaluation is among them."""
+    chosen = [find_best(records), *find_last_complete(records), *candidates[-1:]]
+    return [record for record in candidates if record.round == 0 or any(record is other for other in chosen)]
 
 
 def name_model(record: Record, records: Sequence[Record]) -> str:
@@ -43,7 +44,10 @@ def tabulate_models(records: Sequence[Record]) -> list[list[str]]:
     names = list(dict.fromkeys(name for record in shown for name in evaluated_metrics(record)))
     names.sort(key=lambda name: name != LOSS)
     rows = [
-        [", ".join([name_model(record, records), *incomplete(record)]), *(_format_value(record, n) for n in names)]
+        [
+            ", ".join([name_model(record, records), *incomplete(record), *incomplete_test(record)]),
+            *(_format_value(record, name) for name in names),
+        ]
         for record in shown
     ]
     return [["model", *names], *rows]

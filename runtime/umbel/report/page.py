@@ -23,7 +23,7 @@ from umbel.report.model_record import record_section
 from umbel.report.models import models_section, name_model
 from umbel.report.parts import AGGREGATES_ONLY, figure, flat_curve, header, one_line, page, section, table
 from umbel.report.pooled import pooled_section
-from umbel.report.records import LOSS, OUTCOMES, Record, final, labelled, metric_names, until_restored
+from umbel.report.records import LOSS, OUTCOMES, Record, final, incomplete, labelled, metric_names, until_restored
 from umbel.report.scaling import Scaling, scaling_section
 from umbel.report.silos import silos_section
 from umbel.report.units import in_bytes, in_grams, in_kwh, in_percent, in_rounds, in_seconds
@@ -40,6 +40,10 @@ ENDINGS = {
     reasons.SOME_SCRIPTS_ENDED: "Finished after {}, but the scripts did not all finish in the same round.",
     reasons.BUDGET_SPENT: "The privacy budget was exhausted after {}.",
 }
+ONE_POPULATION = (
+    "A round or evaluation that lacks a silo shows only its loss. Its other metrics, subtracted from those of a "
+    "complete one, would reveal that silo's numbers."
+)
 SECURE_AGGREGATION = "secure aggregation"  # among the settings
 MODE = "mode"  # among the settings, if the members do not wait for each other
 TENTHS = ("lowestTenth", "highestTenth")
@@ -161,6 +165,8 @@ def _summarize_training(report: Report) -> list[tuple[str, str]]:
     values = final(until_then)
     noise = {name: f" ± {width:.2g}" for r in committed[-1:] for name, width in r.noise.items()}
     model = f"model of round {restored}" if restored else "last model" if report.total != 0 else "initial model"
+    remarks = next((incomplete(record) for record in reversed(until_then) if record.committed), [])
+    model = ", ".join([model, *remarks])
     shown = [
         (f"{name}, {model}", f"{values[name]:.4g}{noise.get(name, '')}")
         for name in sorted(values, key=lambda n: (n == LOSS, n))[:4]
@@ -282,6 +288,8 @@ def _rounds(report: Report) -> Iterable[str]:
         yield from waiting_note(records)
     yield _table(records, len(report.silos))
     yield from _clipped(records)
+    if any(record.shows_only_loss or record.test_shows_only_loss for record in records):
+        yield f'<p class="note">{ONE_POPULATION}</p>'
     if any(record.below_threshold for record in records):
         yield '<p class="note">Some metrics are withheld because they cover too few silos or examples.</p>'
 

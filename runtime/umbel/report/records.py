@@ -11,10 +11,13 @@ from pathlib import Path
 from typing import Any
 
 from umbel.aggregation.partial_metrics import PARTIAL, coarsen_stored_evaluation
+from umbel.aggregation.release import MISSING_SILO
+from umbel.common.contracts.final_results import add_results, read_results
 from umbel.core.round_record import PHASES
 from umbel.errors import CliError
 
 LOSS = "loss"
+ONLY_LOSS = "only the loss is shown"
 OUTCOMES = ("full", "partial", "declined", "rejected", "timedOut", "lost")
 EVALUATION_FIELDS = (
     "evaluate",
@@ -158,6 +161,17 @@ class Record:
         return {silo: own for silo, own in self.by_silo.items() if own.role == "Evaluate"}
 
     @property
+    def shows_only_loss(self) -> bool:
+        """Whether the training silos' other metrics are withheld, because the round or its evaluation lacks a silo."""
+        return bool(self.withheld.get(MISSING_SILO)) and labelled(self).keys() <= {LOSS, f"training {LOSS}"}
+
+    @property
+    def test_shows_only_loss(self) -> bool:
+        """The same for the test silos."""
+        tested = self.external
+        return bool(self.withheld.get(MISSING_SILO) and tested and tested.missing and tested.metrics.keys() <= {LOSS})
+
+    @property
     def below_threshold(self) -> bool:
         """Whether a metric was withheld because too few silos or examples are behind it."""
         return any(self.withheld.get(reason) for reason in ("below_min_cohort", "below_min_examples"))
@@ -217,13 +231,13 @@ def parse(data: Mapping[str, Any]) -> Record:
 
 
 def read(path: Path) -> list[Record]:
-    """Returns all rounds in a ``history.jsonl``, in order; [] if there is no such file. Raises CliError like
-    `parse_all`."""
+    """Returns all rounds in a ``history.jsonl`` in order, with the job's final results; [] if there is no such file.
+    Raises CliError like `parse_all`."""
     try:
         text = path.read_text("utf-8", "replace")
     except FileNotFoundError:
         return []
-    return parse_all(text, str(path))
+    return parse_all(text, str(path), read_results(path.parent))
 
 
 def read_initial(path: Path) -> Record | None:
@@ -231,13 +245,14 @@ def read_initial(path: Path) -> Record | None:
     return next(iter(read(path)), None)
 
 
-def parse_all(text: str, name: str) -> list[Record]:
+def parse_all(text: str, name: str, results: Sequence[Mapping[str, Any]] = ()) -> list[Record]:
     """Returns all rounds in the text of a ``history.jsonl``, in order.
 
     After a crash the last line may be incomplete, and is ignored. A round may also appear twice, and counts once.
 
     Args:
         name: The file's name, for error messages.
+        results: See `umbel.common.contracts.final_results`.
 
     Raises:
         CliError: If any other line is not a record.
@@ -246,7 +261,7 @@ def parse_all(text: str, name: str) -> list[Record]:
     by_attempt: dict[tuple[int, int], Record] = {}
     for number, line in enumerate(lines, 1):
         try:
-            record = parse(json.loads(line))
+            record = parse(add_results(json.loads(line), results))
         except (ValueError, KeyError, TypeError, AttributeError) as error:
             if number == len(lines):
                 break
@@ -296,10 +311,35 @@ def until_restored(records: Sequence[Record]) -> tuple[int, Sequence[Record]]:
 
 
 def incomplete(record: Record) -> list[str]:
-    """Returns a remark if silos are missing in the released evaluation; otherwise none."""
+    """Returns a remark if the round's metrics lack silos; otherwise none."""
     silos = record.evaluation.get("silos", 0)
     missing = record.evaluation.get("missing", 0)
+    if missing and silos and record.shows_only_loss:
+        return [f"evaluated by {silos} of {silos + missing} silos, so {ONLY_LOSS}"]
+    if record.shows_only_loss and record.examples is None and not silos:
+        return [f"a silo is missing, so {ONLY_LOSS}"]
     return [f"evaluated by {silos} of {silos + missing} silos"] if missing and record.evaluate else []
+
+
+def incomplete_test(record: Record) -> list[str]:
+    """Returns a remark if the pooled metrics of the test silos lack silos; otherwise none."""
+    tested = record.external
+    if not (tested and tested.silos and tested.missing):
+        return []
+    remark = f"tested by {tested.silos} of {tested.silos + tested.missing} test silos"
+    return [f"{remark}, so {ONLY_LOSS}" if record.test_shows_only_loss else remark]
+
+
+def find_last_complete(records: Sequence[Record]) -> list[Record]:
+    """Returns the last evaluations with all metrics of the training silos and of the test silos, where the last model
+    has only a loss."""
+    committed = [record for record in records if record.committed]
+    found = []
+    if committed and committed[-1].shows_only_loss:
+        found += [record for record in committed if record.evaluate.keys() - {LOSS}][-1:]
+    if committed and committed[-1].test_shows_only_loss:
+        found += [record for record in committed if record.external and record.external.metrics.keys() - {LOSS}][-1:]
+    return found
 
 
 def evaluated_metrics(record: Record) -> dict[str, float]:

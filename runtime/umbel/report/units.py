@@ -78,7 +78,10 @@ def in_grams(mass: float) -> str:
 
 def as_best(best: Mapping[str, Any]) -> str:
     """Returns the round and the metric of the best model; empty if there is none."""
-    return f"round {best['round']}, {best['metric']} {best['value']:.4g}" if best else ""
+    if not best:
+        return ""
+    measure = f"{best['metric']} {best['value']:.4g}" if "value" in best else f"by {best['metric']}"
+    return f"round {best['round']}, {measure}"
 
 
 def short(path: Path) -> Path:

@@ -117,10 +117,10 @@ class EarlyStopping:
         when = "an earlier round" if lowest_round is None else f"round {lowest_round}"
         # Near zero, a healthy loss triples by chance. So a real part of the progress has to be lost too.
         if loss - lowest > max(RISE_FACTOR * abs(lowest), LOST_PROGRESS * (first - lowest)):
-            return f"the last loss, {loss:.4g}, is far above the lowest, {lowest:.4g} in {when}"
+            return f"the last loss, {loss:.3g}, is far above the lowest, {lowest:.3g} in {when}"
         never_improved = lowest == first and round - (lowest_round or round) >= STALLED_ROUNDS
         if never_improved and not self.others and loss - lowest > STALLED_EXCESS * abs(lowest):
-            return f"the loss has never improved: it was lowest in {when}, at {lowest:.4g}, and is now {loss:.4g}"
+            return f"the loss has never improved: it was lowest in {when}, at {lowest:.3g}, and is now {loss:.3g}"
         return ""
 
     def _watch_loss(self, loss: float, top: float) -> None:
@@ -164,20 +164,20 @@ class EarlyStopping:
     @property
     def divergence(self) -> str:
         """Explains to the user why the job counts as diverged."""
-        best = "" if self.best is None else f", which was {self.best:.6g}"
+        best = "" if self.best is None else f", which was {self.best:.3g}"
         return f"in {self.far} evaluations in a row the loss was infinite or far above the best loss{best}"
 
     def describe_met_condition(self, job: FederatedJob, metrics: Mapping[str, float]) -> str | None:
         """Returns which condition of ``stopWhen`` is met, as text for the user; None if none is. Call `observe`
-        before."""
+        before. The text has no value, since the round may not publish one."""
         rule = job.spec.rounds.stop_when
         if rule.metric is None or rule.metric not in metrics:
             return None
         value = metrics[rule.metric]
         if rule.at_least is not None and value >= rule.at_least:
-            return f"{rule.metric} is {value:.6g}, at least {rule.at_least:.6g}"
+            return f"{rule.metric} is at least {rule.at_least:.6g}"
         if rule.at_most is not None and value <= rule.at_most:
-            return f"{rule.metric} is {value:.6g}, at most {rule.at_most:.6g}"
+            return f"{rule.metric} is at most {rule.at_most:.6g}"
         if rule.plateau is not None and self.stale >= rule.plateau.patience:
             return f"{rule.metric} did not improve in {rule.plateau.patience} evaluations"
         return None

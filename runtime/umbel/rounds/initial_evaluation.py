@@ -84,9 +84,11 @@ class InitialEvaluation:
                 "spec.evaluation.timeoutSeconds, the privacy thresholds, and whether repeats have used up its budget"
             }
         if self.worse_in_a_row >= (1 if ended else WORSE_IN_A_ROW):
+            # An evaluation that lacks a silo publishes only its loss.
+            measure = f", whose loss was {self.value:.3g}" if self.metric == LOSS else f" by {self.metric}"
             return {
                 WORSE_THAN_INITIAL: (
-                    f"the last model is far worse than the initial model, whose {self.metric} was {self.value:.4g}; "
+                    f"the last model is far worse than the initial model{measure}; "
                     "check each silo's data and labels, and try a lower learning rate, in the silos or in "
                     "spec.strategy.parameters"
                 )

@@ -111,7 +111,7 @@ def warnings_of(
             remedy = "spec.model.keep has kept the best model"
         if initial is not None and initial.metric == LOSS and initial.value <= losses.lowest_loss:
             remedy = (
-                f"no round improved on the initial model's {initial.value:.4g}, and spec.model.keep chooses only "
+                f"no round improved on the initial model's {initial.value:.3g}, and spec.model.keep chooses only "
                 "among trained models"
             )
         warnings[LOSS_ROSE] = f"{losses.rise}; {remedy}. {IF_EARLY}"

@@ -16,7 +16,7 @@ from rich.text import Text
 
 from umbel.common.contracts import job_states
 from umbel.report.metric_notes import list_caveats
-from umbel.report.records import LOSS, Record, final, incomplete, labelled, until_restored
+from umbel.report.records import LOSS, Record, final, find_last_complete, incomplete, labelled, until_restored
 from umbel.report.units import in_rounds
 from umbel.report.validation.estimates import describe_silos, get_overall
 from umbel.rounds.reasons import EXTENDED, PROGRAM_RUNNING
@@ -165,13 +165,20 @@ def measured(rounds: int, history: Sequence[Record]) -> str:
 
 
 def describe_results(initial: Record | None, history: Sequence[Record]) -> Iterator[str]:
-    """Yields the lines that follow `measured`: the initial model's metrics, and notices about the last model's."""
+    """Yields the lines that follow `measured`: the metrics of the initial model and, if the last model has only a loss,
+    of the last complete evaluation, and notices about the last model's."""
     if initial is not None and initial.evaluate:
-        values = sorted(initial.evaluate.items(), key=lambda item: item[0] == LOSS)
-        shown = [f"{name} {value:.4g}{_noise(initial, name)}" for name, value in values]
-        yield f"initial {', '.join([*shown, *incomplete(initial)])}"
+        yield f"initial {_list_evaluation(initial)}"
+    if history and history[-1].shows_only_loss:
+        for record in find_last_complete(history)[:1]:
+            yield f"last complete evaluation, in round {record.round}: {_list_evaluation(record)}"
     for record in history[-1:]:
         yield from list_caveats(record)
+
+
+def _list_evaluation(record: Record) -> str:
+    values = sorted(record.evaluate.items(), key=lambda item: item[0] == LOSS)
+    return ", ".join([*(f"{name} {value:.4g}{_noise(record, name)}" for name, value in values), *incomplete(record)])
 
 
 class TerminalPresenter:
@@ -231,6 +238,8 @@ def _table(status: Status) -> RenderableType:
         )
         table.add_row(
             *(("initial", "", "") if record is status.initial else cells),
-            *(f"{values[name]:.4f}{_noise(record, name)}" if name in values else "–" for name in names),
+            *(f"{values[name]:.4g}{_noise(record, name)}" if name in values else "–" for name in names),
         )
+    if any(record.shows_only_loss for record in shown):
+        return Group(table, Text("a round that lacks a silo shows only its loss", style="dim"))
     return table

@@ -18,6 +18,7 @@ from typing import Any
 from umbel.algorithms import with_forces
 from umbel.common import cores, files
 from umbel.common.contracts import job_states
+from umbel.common.contracts.final_results import write_results
 from umbel.common.contracts.job_code import main_digests
 from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import GlobalModel
@@ -125,6 +126,8 @@ class JobServer:
         self._control = OperatorControl(self._driver, self._publication, self._settings, log, self._sessions.waker)
         self._ended_before = self._driver.engine.view(time.monotonic()).phase in job_states.ENDED
         silos.restore_final(options.state, ended=self._ended_before)
+        if not self._ended_before:  # a resumed job may train again a round that has final results
+            write_results(options.state, ())
         if self._fleet and start.info is not None and not self._ended_before:
             self._fleet.note_resumed()
         self._service = partial(

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from umbel.common.contracts.final_results import add_results
 from umbel.core.round_record import RoundRecord
 from umbel.server.curve import Point, curve_of, extended
 
@@ -20,7 +21,7 @@ class ReleasedRounds:
         rounds: The records of the most recent rounds.
         bytes: The traffic of all rounds, by direction.
         latest: The newest metrics, by phase.
-        best: The description of the best model, or {} if no best model is kept.
+        best: The description of the best model, or {} if none is kept. Its exact ``value`` is not published.
         curve: The metrics of a sample of rounds from the whole job.
         initial: The record of ``spec.evaluation.initial``, or {} if there is none.
     """
@@ -46,6 +47,19 @@ class ReleasedRounds:
             curve=curve,
             initial=self.initial,
         )
+
+    def with_results(self, results: Sequence[Mapping[str, Any]]) -> ReleasedRounds:
+        """Returns the released values with those that the job publishes at its end."""
+        rounds = tuple(dict(add_results(record, results)) for record in self.rounds)
+        evaluations = [record["evaluate"] for record in rounds if record["evaluate"]]
+        latest = {**self.latest, "evaluate": evaluations[-1]} if evaluations else self.latest
+        return replace(self, rounds=rounds, latest=latest, initial=self.initial and add_results(self.initial, results))
+
+    def describe_best(self) -> dict[str, Any]:
+        """Returns the best model for the status: with the value that its round has published, if there is one."""
+        value = self.best.get("shown", self.best.get("value"))  # before 0.11, rounds published exact values
+        described = {key: entry for key, entry in self.best.items() if key not in ("shown", "value")}
+        return described if value is None else {**described, "value": value}
 
     def pooled_rounds(self) -> list[dict[str, Any]]:
         """Returns the records for the status, which the operator and trackers read: without silos or subgroups."""

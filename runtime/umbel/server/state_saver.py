@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
+from umbel.common.contracts.final_results import write_results
 from umbel.core.global_model import GlobalModel
 from umbel.core.host import SavedState
 from umbel.core.round_record import RoundRecord
@@ -118,3 +119,13 @@ class StateSaver:
         self.publication.publish(record, traffic, self.bytes_held())
         if record.best:
             await self.worker.run(self.best.tidy, self.publication.best)
+
+    async def publish_results(self, results: Sequence[Mapping[str, Any]], state: SavedState) -> None:
+        """Publishes nothing unless the job's end is saved, since a restarted server would go on evaluating."""
+        if not await self._saved(state):
+            return
+        self.publication.publish_results(results)
+        try:
+            await self.worker.run(write_results, self.store.directory.parent, results)
+        except OSError as error:
+            self.disk_failed(error)

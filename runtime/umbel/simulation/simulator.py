@@ -77,6 +77,7 @@ class Simulator:
         self.now = 0.0
         self.version = 0  # rounds committed
         self.end: do.Finish | None = None
+        self.results: Sequence[Mapping[str, Any]] = ()  # see `umbel.common.contracts.final_results`
         self.model = server.model.copy()
         self.layout = server.query.down
         self.clients = clients
@@ -383,6 +384,9 @@ class Simulator:
         if not record.is_initial:  # as at a server, its download counts in round 1
             self._network.charge(record)
         self._released.append(record)
+
+    async def publish_results(self, results: Sequence[Mapping[str, Any]], state: SavedState) -> None:
+        self.results = results
 
     # ---- a checkpoint
 

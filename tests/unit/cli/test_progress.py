@@ -83,8 +83,8 @@ def test_the_terminal_shows_round_members_deadline_and_metrics() -> None:
         "9/10 connected",
         "10 invited",
         "42 s",
-        "0.2500",
-        "0.9000",
+        "0.25",
+        "0.9",
         "8/10",
     ):
         assert part in text

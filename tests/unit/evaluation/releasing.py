@@ -11,6 +11,7 @@ from manifests import job_manifest
 
 from umbel.aggregation.release import Reducer
 from umbel.client.channel.requests import EvaluationReply
+from umbel.common.contracts.final_results import add_results
 from umbel.common.contracts.subgroup_levels import with_missing
 from umbel.core.recorder import Recorder
 from umbel.core.script_metrics import UNCHANGED
@@ -37,7 +38,7 @@ class Released(NamedTuple):
     record: records.Record
     warnings: dict[str, str]
     unmasked: Reducer | None  # what the server has seen under secure aggregation
-    stored: dict[str, Any]  # the line of history.jsonl
+    stored: dict[str, Any]  # the line of history.jsonl, with the final results
 
     def estimate(self, metric: str = "m", statistic: str = "value", subgroup: str = "") -> tuple:
         """Returns the value and the ends of its interval."""
@@ -81,16 +82,19 @@ def to_message(job: FederatedJob, examples: int, metrics: Mapping[str, float]) -
     return pb.Evaluation(num_examples=examples, metrics=reply.metrics, pooled=pooled)
 
 
-def release(silos: Sequence[tuple[int, Mapping[str, float]]], *, older_silos: str = "", **settings: Any) -> Released:
+def release(
+    silos: Sequence[tuple[int, Mapping[str, float]]], *, older_silos: str = "", simulated: bool = False, **settings: Any
+) -> Released:
     """With ``masks``, the silos' vectors are added without the masks, which would cancel.
 
     Args:
         older_silos: The one-letter names of those whose keys for a masked sum are of 0.9.0.
+        simulated: Whether to publish as a simulation does: with all digits, and also metrics that lack a silo.
     """
     job = make_job(len(silos), sorted({name for _, metrics in silos for name in metrics}), **settings)
     terms = JobTerms.of(job)
     received = [(count, metrics_of(to_message(job, count, metrics), terms.metrics)) for count, metrics in silos]
-    recorder = Recorder(job, frozenset(), FIXED_NOISE, 0.0)
+    recorder = Recorder(job, frozenset(), FIXED_NOISE, 0.0, simulated=simulated)
     unmasked = _add_vectors(terms, received, older_silos) if terms.secure_aggregation else None
     if unmasked:
         recorder.take_unmasked(unmasked, evaluation=True)
@@ -100,7 +104,8 @@ def release(silos: Sequence[tuple[int, Mapping[str, float]]], *, older_silos: st
     record = recorder.record_of(job.spec.rounds.total, 0.0, 0.0)
     training_silos = len(silos) - len(job.spec.test_silos)
     values = recorder.close_evaluation(record, do.CloseEvaluation(record.round, training_silos, 0, "Same"))
-    stored = json.loads(json.dumps(record.to_json(), allow_nan=False))
+    recorder.gate.note_release(record)
+    stored = json.loads(json.dumps(add_results(record.to_json(), recorder.gate.list_final_results()), allow_nan=False))
     return Released(records.parse(stored), recorder.explain_withheld(record, values), unmasked, stored)
 
 

@@ -37,7 +37,8 @@ def list_calibrated_silos(record) -> list[str]:
 @pytest.mark.parametrize("count", [1, 2, 3])
 def test_each_silo_has_its_calibration_in_the_report_and_the_export(count, tmp_path):
     silos = dict(zip("abc", map(draw_patients, [-0.6, 0.5, 0][:count]), strict=False))
-    report = report_of(release([measure(*patients) for patients in silos.values()], results=BY_SILO).record)
+    found = release([measure(*patients) for patients in silos.values()], results=BY_SILO, simulated=True)
+    report = report_of(found.record)
     export_training(report, tmp_path, "study")
     table = pd.read_csv(tmp_path / "estimates-by-silo.csv").set_index(["silo", "statistic"])
     for silo, (ill, risk) in silos.items():

@@ -121,8 +121,9 @@ def test_two_silos_get_the_reason_for_no_pooled_results():
 
 
 def test_the_note_names_a_small_silo_as_the_cause_of_rounding():
-    record = release([*[measure(RISK)] * 3, measure(RISK, 8)], results=BY_SILO).record
-    notes = " ".join(list_caveats(record))
+    silos = [*[measure(RISK)] * 3, measure(RISK, 8)]
+    assert "on at least spec.privacy.minExamples examples" in release(silos, results=BY_SILO).warnings["m"]
+    notes = " ".join(list_caveats(release(silos, results=BY_SILO, simulated=True).record))
     assert "because a silo is omitted" in notes
     assert "a silo below spec.privacy.minExamples is always omitted" in notes
     assert "same patients" not in notes

@@ -35,7 +35,7 @@ with_and_without_masks = pytest.mark.parametrize("masks", ["", "Everyone"])
 )
 def test_the_macro_average(masks, name, outputs):
     measure = partial(getattr(metrics, name), multilabel=True)
-    record = release(split(measure, LABELS, outputs), role="Train", masks=masks).record
+    record = release(split(measure, LABELS, outputs), role="Train", masks=masks, simulated=True).record
     score = central.roc_auc_score if name == "auc" else getattr(central, f"{name}_score")
     expected = score(LABELS[:, :4], outputs[:, :4], average="macro")
     assert record.evaluate == {"m": pytest.approx(expected, abs=1e-12 if outputs.dtype == bool else 0.001)}
@@ -60,7 +60,7 @@ def test_the_size_limit(masks):
     scores = random.dirichlet(np.full(40, 0.1), len(many))
     small, large = (metrics.auc(many[:rows].argmax(1), scores[:rows], "macro") for rows in (50, None))
     found = release([(100_000, {"m": fits, "n": one}) for one in (small, small, large)], role="Train", masks=masks)
-    assert found.record.evaluate == {"m": pytest.approx(fits)}
+    assert found.record.evaluate == {"m": round(fits, 3)}
     assert "size limit" in found.warnings["n"]
 
 

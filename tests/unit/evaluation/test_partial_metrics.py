@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from decimal import Decimal
-from itertools import combinations
+from itertools import combinations, product
 from typing import NamedTuple
 
 import numpy as np
@@ -58,10 +58,11 @@ def solve_recall(value: float, low: float, high: float, examples: int) -> set[in
 
 
 def solve_observed_expected(value: float, low: float, high: float, examples: int) -> set[int]:
-    """Returns each number of events that fits the width of the ratio's interval, which has three decimals."""
+    """Returns each number of events that fits the width of the ratio's interval, to its published digits."""
     events = np.arange(1, examples)
     width = 2 * stats.norm.ppf(0.975) * np.sqrt(1 / events - 1 / examples)
-    fits = (math.log((high - 0.0005) / (low + 0.0005)) <= width) & (width <= math.log((high + 0.0005) / (low - 0.0005)))
+    below, above = (0.0055 if end >= 1 and round(end, 2) == end else 0.0005 for end in (low, high))
+    fits = (math.log((high - above) / (low + below)) <= width) & (width <= math.log((high + above) / (low - below)))
     return set(events[fits].tolist())
 
 
@@ -91,7 +92,7 @@ def collect_counts(record: records.Record) -> dict[tuple[str, str], set[int]]:
 
 def test_the_solvers_find_the_count_behind_exact_digits():
     assert solve_recall(41 / 67, *np.round(proportion_confint(41, 67, method="wilson"), 3).tolist(), 300) == {67}
-    ratio = release(split(metrics.auc, ILL[:90], RISK[:90])).estimate(statistic="observed_expected")
+    ratio = release(split(metrics.auc, ILL[:90], RISK[:90]), simulated=True).estimate(statistic="observed_expected")
     assert solve_observed_expected(*ratio, 90) == {ILL[:90].sum()}
 
 
@@ -149,8 +150,11 @@ def test_no_published_or_solved_counts_have_a_small_difference(seed, gaps, by_si
 
     silos = [(len(rows), {name: measure(rows, name) for name in has_value}) for _, rows in patients.groupby("silo")]
     found = release(silos, results=SUBGROUPS | {"bySilo": by_silo}, masks="" if by_silo else "Everyone")
-    assert found.record.external.metrics.keys() == has_value.keys()
-    assert found.warnings == {}
+    withheld = {name for name, present in has_value.items() if not present.all()}
+    if "error_partial" in has_value and has_value["error_partial"][patients.silo == 0].any():
+        withheld.discard("error_partial")
+    assert found.record.external.metrics.keys() == has_value.keys() - withheld
+    assert found.warnings.keys() == withheld
     counts = collect_counts(found.record)
     assert counts["", "events"] == {patients.ill.sum()}
     groups = {"": patients, "sex=f": patients[patients.sex == "f"], "sex=m": patients[patients.sex == "m"]}
@@ -169,11 +173,11 @@ def test_no_published_or_solved_counts_have_a_small_difference(seed, gaps, by_si
 
 
 @pytest.mark.parametrize("masks", ["", "Everyone"])
-def test_a_partial_metric_has_only_a_rounded_value_and_interval(masks):
+def test_a_simulated_partial_metric_has_only_a_rounded_value_and_interval(masks):
     def measure(ill, risk, sex):
         return metrics.by_subgroup(metrics.auc, ill[1:], risk[1:], groups={"sex": sex[1:]})
 
-    found = release(split(measure, ILL, RISK, SEX), results=SUBGROUPS, masks=masks)
+    found = release(split(measure, ILL, RISK, SEX), results=SUBGROUPS, masks=masks, simulated=True)
     present = np.arange(900) % 300 > 0
     for label, rows in {"": present, "sex=f": present & (SEX == "f")}.items():
         numbers = found.estimate(subgroup=label)
@@ -208,9 +212,10 @@ def test_a_partial_accuracy_keeps_wilsons_asymmetric_interval():
 
 
 @pytest.mark.parametrize("value", [123.456, metrics.rmse(np.zeros(300), np.full(300, 123.456))])
-def test_a_value_without_an_interval_has_two_digits_if_it_omits_a_silo(value):
-    found = release([(300, {"m": value, "all": value})] * 3 + [(300, {"all": value})])
-    assert found.record.external.metrics == {"m": 120, "all": pytest.approx(123.456)}
+def test_a_value_that_omits_a_silo_is_withheld_or_has_two_digits_in_a_simulation(value):
+    silos = [(300, {"m": value, "all": value})] * 3 + [(300, {"all": value})]
+    assert release(silos).record.external.metrics == {"all": 123}
+    assert release(silos, simulated=True).record.external.metrics == {"m": 120, "all": pytest.approx(123.456)}
 
 
 @pytest.mark.parametrize(
@@ -250,12 +255,12 @@ def test_subgroup_rows_show_that_a_metric_of_pixels_is_partial():
         lambda ill, risk: metrics.concordance(np.arange(len(ill)), ill, risk),
     ],
 )
-def test_only_test_silos_round_rank_statistics(measure):
-    for role, is_rounded in (("Evaluate", True), ("Train", False)):
-        stored = release(split(measure, ILL, RISK), role=role, results={"bySilo": True}).stored
-        pooled = stored["external"]["metrics"] if is_rounded else stored["evaluate"]
+def test_only_simulations_have_all_digits_of_rank_statistics(measure):
+    for role, simulated in product(("Evaluate", "Train"), (False, True)):
+        stored = release(split(measure, ILL, RISK), role=role, results={"bySilo": True}, simulated=simulated).stored
+        pooled = stored["external"]["metrics"] if role == "Evaluate" else stored["evaluate"]
         values = [pooled["m"], *(own["metrics"]["m"] for own in stored["bySilo"].values())]
-        assert (count_decimals(*values) <= 3) == is_rounded
+        assert (count_decimals(*values) > 3) == simulated
 
 
 def test_a_score_group_has_a_mean_risk_with_two_digits():
@@ -270,18 +275,18 @@ def test_metrics_of_pairs_are_never_partial():
     assert count_decimals(*found.estimate()) == 3
 
 
-def test_the_partial_metrics_of_training_silos_stay_exact():
+def test_a_partial_mean_of_training_silos_has_two_digits():
     stored = release(split(lambda risk: metrics.mean(risk[1:]), RISK), role="Train", results={"bySilo": True}).stored
-    assert stored["evaluate"]["m"] == pytest.approx(RISK[np.arange(900) % 300 > 0].mean(), rel=1e-12)
-    assert stored["bySilo"]["a"]["metrics"]["m"] == pytest.approx(RISK[1:300].mean(), rel=1e-12)
+    assert stored["evaluate"]["m"] == round(RISK[np.arange(900) % 300 > 0].mean(), 2)
+    assert stored["bySilo"]["a"]["metrics"]["m"] == round(RISK[1:300].mean(), 3)
 
 
-def test_a_script_gets_back_the_rounded_value():
+def test_a_script_gets_back_the_exact_value():
     recorder = Recorder(make_job(3, app={"script": "validate.py"}), frozenset(), {}, 0.0)
     for silo in "abc":
         recorder.add_evaluation(ev.EvaluationArrived(silo, 1, 0, 1, 300, {"m": metrics.mean(np.full(299, 0.1234))}))
     recorder.close_evaluation(recorder.record_of(0, 0.0, 0.0), do.CloseEvaluation(0))
-    assert recorder.published == {"m": 0.12}
+    assert recorder.published == {"m": pytest.approx(0.1234)}
 
 
 def test_a_record_of_release_0_9_is_read_by_the_same_rules():

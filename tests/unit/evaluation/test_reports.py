@@ -74,7 +74,7 @@ def test_the_export_has_shared_figures_and_plain_names(tmp_path):
 def test_the_forest_plot_has_heterogeneity_and_counts_what_it_omits():
     samples = [RISK[:100], RISK[100:200] + 0.1, RISK[200:] + 0.3]
     silos = [(100, {"m": metrics.mean(values)}) for values in (*samples, RISK[:5])]
-    record = release(silos, results={"bySilo": True}).record
+    record = release(silos, results={"bySilo": True}, simulated=True).record
     (forest,) = draw_forests(record)
     expected = combine_effects(np.mean(samples, axis=1), stats.sem(samples, axis=1) ** 2)
     assert "omits 1 of 4 test silos" in forest.caption
@@ -82,7 +82,7 @@ def test_the_forest_plot_has_heterogeneity_and_counts_what_it_omits():
     assert float(forest.caption.split("Q = ")[1].split(",")[0]) == pytest.approx(expected.q, rel=0.05)
     assert [row[0] for row in forest.points] == ["silo", "a", "b", "c", ""]
     assert "the pooled m omits 1 silo" in render(report_of(record))
-    assert release(silos, results={"bySilo": True}, role="Train").record.omitted == {"m": 1}
+    assert release(silos, results={"bySilo": True}, role="Train", simulated=True).record.omitted == {"m": 1}
 
 
 def test_a_rare_class_in_one_silo_withholds_the_stratified_auc_of_two():
@@ -211,7 +211,7 @@ def test_the_export_keeps_the_decimals_of_a_large_mean(tmp_path):
     export_training(report_of(release(split(metrics.mean, RISK + 1234567)).record), tmp_path, "study")
     (row,) = pd.read_csv(tmp_path / "estimates.csv").itertuples()
     expected = stats.ttest_1samp(RISK + 1234567, 0).confidence_interval()
-    assert (row.low, row.high) == pytest.approx(tuple(expected), abs=0.001)
+    assert (row.low, row.high) == tuple(np.round(expected, 2))  # the half-width is 0.033
 
 
 def test_a_comparison_shows_the_metrics_of_an_evaluation_job():
@@ -238,7 +238,7 @@ def test_a_note_counts_the_examples_with_a_value_unless_few_are_missing(masks, m
 
 def test_no_note_reveals_the_size_of_an_omitted_silo():
     with_values, without_values = ((300, {"m": metrics.mean(values)}) for values in (RISK, RISK * np.nan))
-    record = release([with_values] * 3 + [without_values], masks="").record
+    record = release([with_values] * 3 + [without_values], simulated=True).record
     assert list_caveats(record)[0] == "the pooled m omits 1 silo with too few examples or no value for it"
     assert "900" not in str(list_caveats(record))
 
@@ -261,7 +261,8 @@ def test_a_forest_plot_can_be_read_against_its_axis():
     samples = {"g=a": 100 + RISK[:100], "g=b": 100.3 + RISK[100:]}
     levels = ["a"] * 100 + ["b"] * 200
     mean = metrics.by_subgroup(metrics.mean, np.concatenate([*samples.values()]), groups={"g": levels})
-    (forest,) = draw_forests(release([(300, {"m": mean})] * 3, results={"subgroups": {"g": ["a", "b"]}}).record)
+    found = release([(300, {"m": mean})] * 3, results={"subgroups": {"g": ["a", "b"]}}, simulated=True)
+    (forest,) = draw_forests(found.record)
     svg = ElementTree.fromstring(f"<svg>{''.join(forest.elements)}</svg>")
     texts = {node.text: (float(node.get("x")), float(node.get("y"))) for node in svg.iter("text")}
     ticks = {x: float(text) for text, (x, y) in texts.items() if texts["all"][1] < y < texts["m"][1]}

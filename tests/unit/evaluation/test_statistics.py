@@ -33,7 +33,7 @@ def t_interval(values) -> tuple:
 @with_and_without_masks
 @pytest.mark.parametrize("risk", [RISK, expit(3 * logit(RISK) + 9)], ids=["usual", "badly calibrated"])
 def test_calibration(masks, risk):
-    found = release(split(metrics.auc, ILL, risk), masks=masks)
+    found = release(split(metrics.auc, ILL, risk), masks=masks, simulated=True)
     slope = sm.Logit(ILL, sm.add_constant(logit(risk))).fit(disp=0)
     intercept = sm.GLM(ILL, np.ones(len(ILL)), sm.families.Binomial(), offset=logit(risk)).fit()
     events = sm.GLM(ILL, np.ones(len(ILL)), sm.families.Poisson()).fit(cov_type="HC0")
@@ -105,7 +105,7 @@ def test_a_mean_has_a_t_interval(masks):
     mean, low, _ = t_interval(RISK)
     half_width = float(f"{mean - low:.2g}")
     for measure in (metrics.mean, in_batches):
-        found = np.array(release(split(measure, values), masks=masks).estimate()) - 1e9
+        found = np.array(release(split(measure, values), masks=masks, simulated=True).estimate()) - 1e9
         assert found == pytest.approx([mean, mean - half_width, mean + half_width], abs=1e-5)
 
 

@@ -246,7 +246,7 @@ def test_a_row_of_recall_needs_enough_examples_of_both_classes(masks, negatives,
     for row in expected:
         chosen = np.isin(levels, row)
         value, _, _ = found.estimate(subgroup=f"g={'+'.join(row)}")
-        assert value == pytest.approx(recall_score(ill[chosen], predicted[chosen]))
+        assert value == round(recall_score(ill[chosen], predicted[chosen]), 3)
 
 
 @pytest.mark.parametrize("masks", ["", "Everyone"])

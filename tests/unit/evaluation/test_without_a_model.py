@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import numpy as np
@@ -83,7 +84,8 @@ def test_the_template_describes_an_evaluation():
     assert "sex=female" in printed
     assert "round" not in printed
     assert "model" not in printed
-    pooled = api.Run("Complete", "", Path("run")).estimates[0]["value"]
+    pooled = json.loads(Path("run/server/state/history.jsonl").read_text())["external"]["metrics"]["auc_new"]
+    assert api.Run("Complete", "", Path("run")).estimates[0]["value"] == round(pooled, 3)
     assert any(f"'auc_new': {pooled}" in log.read_text() for log in Path("run/silos/silo-1").rglob("*.log"))
 
 

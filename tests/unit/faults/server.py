@@ -191,6 +191,9 @@ class SimulatedServer:
         self._disk.update(state, released)
         self._witness.written(state["engine"]["committed"])
 
+    async def publish_results(self, results: Any, state: SavedState) -> None:
+        await self.save(state)
+
     async def publish(self, record: RoundRecord, state: SavedState) -> None:
         released = record.to_json() if record.outcome == "Committed" else None
         await self.save(state, released)

@@ -9,6 +9,7 @@ from typing import Any
 import click
 
 from umbel.common.contracts import job_states, silo_rows
+from umbel.common.contracts.final_results import RESULTS_FILE, parse_results
 from umbel.common.contracts.silo_rows import SiloRow
 from umbel.core.round_record import INITIAL_FILE
 from umbel.job import FederatedJob, resolve
@@ -30,6 +31,7 @@ from umbel_operator.kube import CONFIG_MAP, Kube, Object
 
 HISTORY = "job/history.jsonl"  # below the root of the volume
 INITIAL = f"job/{INITIAL_FILE}"
+RESULTS = f"job/{RESULTS_FILE}"
 
 
 async def read_report(kube: Kube, volume: ModelVolume, live: Object | None, image: str, energy: Energy) -> Report:
@@ -40,7 +42,8 @@ async def read_report(kube: Kube, volume: ModelVolume, live: Object | None, imag
     """
     outcome, reason = _outcome(volume, live)
     text = (await read_files(kube, volume, image, HISTORY)).decode(errors="replace")
-    rounds = records.parse_all(_intact(text, volume), f"{volume.name}: {HISTORY}")
+    results = parse_results(await read_files(kube, volume, image, RESULTS))
+    rounds = records.parse_all(_intact(text, volume), f"{volume.name}: {HISTORY}", results)
     job = await _manifest(kube, volume) if live else None
     last = max((record.round for record in rounds if record.committed), default=0)
     total = job.spec.round_cap if job else volume.total or last
@@ -68,12 +71,14 @@ async def read_report(kube: Kube, volume: ModelVolume, live: Object | None, imag
     )
     if job is None or job.spec.evaluation.initial or job.spec.continue_from:  # each reading takes a pod
         lines = (await read_files(kube, volume, image, INITIAL)).decode(errors="replace")
-        report = replace(report, initial=next(iter(records.parse_all(lines, f"{volume.name}: {INITIAL}")), None))
+        initial = records.parse_all(lines, f"{volume.name}: {INITIAL}", results)
+        report = replace(report, initial=next(iter(initial), None))
     if not last:
         return report
     origin = origin_of(volume, await read_files(kube, volume, image, f"job/{ORIGIN}"))
     final = volume.round or last
-    record = build_record(origin, parse_history(text.splitlines(), final), final, origin.tensors) if origin else None
+    history = parse_history(text.splitlines(), final)
+    record = build_record(origin, history, final, origin.tensors) if origin else None
     return replace(report, has_model=True, model_record=record)
 
 

@@ -13,6 +13,7 @@ from typing import Any, BinaryIO
 import click
 
 from umbel.common.contracts import job_states
+from umbel.common.contracts.final_results import RESULTS_FILE
 from umbel.errors import CliError
 from umbel.provenance import origin as origin_file
 from umbel.provenance.digest import describe_stored_tensors
@@ -75,7 +76,7 @@ def opened():
     return {"fault": "damaged" if found else "untrained"}, None
 about, file = opened()
 if file and (root / "origin.json").exists():
-    for name in ("origin.json", "history.jsonl"):
+    for name in ("origin.json", "history.jsonl", "results.jsonl"):
         about[name] = or_none((root / name).read_text, "utf-8", "replace") or ""
 print(json.dumps(about), flush=True)
 if file:
@@ -199,7 +200,8 @@ async def fetch(kube: Kube, volume: ModelVolume, out: Path, image: str, *, best:
     """Like `copy_model`, and writes the model's record beside it. Returns the model's round and digest."""
     about = await copy_model(kube, volume, out, image, best=best)
     if not is_special(out):
-        write_record(volume, out, about["round"], about.get(origin_file.FILE, ""), about.get("history.jsonl", ""))
+        texts = (about.get(name, "") for name in (origin_file.FILE, "history.jsonl", RESULTS_FILE))
+        write_record(volume, out, about["round"], *texts)
     return about["round"], about["digest"]
 
 
@@ -231,8 +233,10 @@ async def copy_model(kube: Kube, volume: ModelVolume, out: Path, image: str, *, 
     return about
 
 
-def write_record(volume: ModelVolume, model: Path, number: int, origin_text: str, history_text: str) -> None:
-    """Writes the record of round ``number`` beside its model, from the texts of the volume's origin and history."""
+def write_record(
+    volume: ModelVolume, model: Path, number: int, origin_text: str, history_text: str, results_text: str
+) -> None:
+    """Writes the record of round ``number`` beside its model, from the texts of the volume's files."""
     origin = origin_of(volume, origin_text)
     record = None
     if origin is not None:

@@ -43,7 +43,8 @@ WARNINGS_ARE_GONE = "the job was deleted before its results were fetched, so its
 LOG = kept_log.parts(f"job/{kept_log.SERVER}")
 ORIGIN = f"job/{origin_file.FILE}"
 PREPARATION = f"job/{KEPT}"
-SMALL_FILES = (*LOG, ORIGIN, PREPARATION, job_report.HISTORY, job_report.INITIAL, f"job/{silo_rows.FILE}")
+METRICS = (job_report.HISTORY, job_report.INITIAL, job_report.RESULTS)
+SMALL_FILES = (*LOG, ORIGIN, PREPARATION, *METRICS, f"job/{silo_rows.FILE}")
 ORIGIN_POLL_SECONDS = 0.5
 
 T = TypeVar("T")
@@ -215,7 +216,7 @@ async def _download_training(
     copying = _copy_models(kube, volume, run, last=bool(volume.round), best=has_best)
     volume, rounds = await _with_small_files(kube, volume, job, run, copying)
     volume = await _await_final_origin(kube, volume, job, run)
-    copies = {job_report.HISTORY: run.history, job_report.INITIAL: run.initial_evaluation}
+    copies = {path: run.server_state / path.removeprefix("job/") for path in METRICS}
     if load(run.job).spec.prepare:
         copies[PREPARATION] = run.server_state / KEPT
     for path, copy in copies.items():
@@ -225,9 +226,9 @@ async def _download_training(
     # Without a recorded round, only the history tells whether the job has trained a model.
     if run.model not in rounds and any(record.committed and record.round for record in report.records):
         rounds |= await _copy_models(kube, volume, run, last=True, best=False)
-    origin, history = (volume.files[path].decode(errors="replace") for path in (ORIGIN, job_report.HISTORY))
+    texts = [volume.files[path].decode(errors="replace") for path in (ORIGIN, job_report.HISTORY, job_report.RESULTS)]
     for model, number in rounds.items():
-        volumes.write_record(volume, model, number, origin, history)
+        volumes.write_record(volume, model, number, *texts)
     run.report.write_text(render(report), "utf-8")
     return RunOutputs(run.model in rounds, as_best(volume.best))
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
+from umbel.aggregation.digits import count_decimals
 from umbel.common.console_table import format_table
 from umbel.common.contracts.subgroup_levels import label_row
 from umbel.report.metric_notes import CLIPPED
@@ -58,9 +59,11 @@ def choose_decimals(value: float, interval: Sequence[float], *, is_partial: bool
     if is_partial:  # rounding can have widened the interval to the next power of ten
         is_enough = all(round(number, leading) == number for number in (value, low, high))
         return max(0, leading if is_enough else leading + 1) if low < high else DECIMALS
-    if all(round(end, DECIMALS) == end for end in interval):
-        return DECIMALS
-    return max(0, leading + 1)
+    decimals = DECIMALS if all(round(end, DECIMALS) == end for end in interval) else leading + 1
+    # The gate leaves three digits, and zeros after them would not be accurate.
+    largest = max(interval, key=abs)
+    published = max(leading, count_decimals(largest))
+    return max(0, min(decimals, published) if round(largest, published) == largest else decimals)
 
 
 def format_count(count: int | None) -> str:

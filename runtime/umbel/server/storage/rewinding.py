@@ -10,6 +10,7 @@ from typing import Any
 
 import numpy as np
 
+from umbel.aggregation.release import MISSING_SILO
 from umbel.common import files
 from umbel.job import FederatedJob
 from umbel.rounds.saved_state import SavedState
@@ -77,7 +78,10 @@ def reopen_evaluation(state: Mapping[str, Any], state_folder: Path) -> dict[str,
 
 def _has_results(record: Mapping[str, Any]) -> bool:
     groups = [record.get("external", {}), *record.get("bySilo", {}).values()]
-    return bool(record["evaluate"] or record.get("subgroups")) or any(group.get("metrics") for group in groups)
+    # Test silos that show no metric may have published their results when the job ended.
+    has_tests = record.get("external", {}).get("silos") and record.get("withheld", {}).get(MISSING_SILO)
+    has_pooled = record["evaluate"] or record.get("heldBack") or record.get("subgroups") or has_tests
+    return bool(has_pooled) or any(group.get("metrics") for group in groups)
 
 
 def _read_history(path: Path, without: Callable[[Any], bool]) -> bytes:

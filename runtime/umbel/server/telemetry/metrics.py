@@ -161,10 +161,13 @@ class ServerMetrics:
         happened = {"train": committed, "evaluate": record.seconds["evaluate"] > 0}
         for phase in RELEASED:
             if happened[phase]:
-                values: dict[str, float] = getattr(record, phase)
-                self._put("fl_model_loss", values.get("loss"), phase=phase)
-                for name in (*self._metric_names, *(values.keys() - {"loss", *self._metric_names})):
-                    self._put("fl_model_metric", values.get(name), phase=phase, metric=name)
+                self.publish_metrics(phase, getattr(record, phase))
+
+    def publish_metrics(self, phase: str, values: Mapping[str, float]) -> None:
+        """Replaces all of the model's metrics in one phase."""
+        self._put("fl_model_loss", values.get("loss"), phase=phase)
+        for name in (*self._metric_names, *(values.keys() - {"loss", *self._metric_names})):
+            self._put("fl_model_metric", values.get(name), phase=phase, metric=name)
 
     def _put(self, name: str, value: float | None, **labels: str) -> None:
         if value is None:

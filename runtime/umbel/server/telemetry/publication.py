@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -135,7 +135,7 @@ class Publication:
     @property
     def best(self) -> Mapping[str, Any]:
         """The best model of the released rounds, with its round, digest, path, metric and value; {} if none is kept."""
-        return self._shown.best
+        return self._shown.describe_best()
 
     def note_best(self, record: RoundRecord, path: Path, value: Mapping[str, Any]) -> None:
         """Records that this round's model is the best so far.
@@ -179,7 +179,7 @@ class Publication:
             self._stored = self._shown.after(record)
             return
         # How well updates compress depends on their values, which have no noise yet if the server adds it.
-        if record.examples is not None and self._privacy.get("unit") != "Member":
+        if record.client_seconds is not None and self._privacy.get("unit") != "Member":
             traffic.count_compression()
         record.bytes_up = traffic.up + self._between.up
         record.bytes_down = traffic.down + self._between.down
@@ -210,6 +210,12 @@ class Publication:
         )
         for text in explain_once(record.departures, self._explained):
             self._log("departure", round=record.round, message=text)
+
+    def publish_results(self, results: Sequence[Mapping[str, Any]]) -> None:
+        """Makes the final results of a job that has ended visible. The saved rounds stay as they were released."""
+        self._shown = self._shown.with_results(results)
+        if any("evaluate" in result for result in results):
+            self._metrics.publish_metrics("evaluate", self._shown.latest["evaluate"])
 
     def withdraw(self, record: RoundRecord) -> None:
         """Withhold the round's values, because the state file could not be written.

@@ -15,11 +15,12 @@ from pathlib import Path
 from typing import Any
 
 from umbel.common.contracts import job_states
+from umbel.common.contracts.final_results import read_results
 from umbel.core.round_record import INITIAL_FILE
 from umbel.job import FederatedJob
 from umbel.manifest.errors import Fault, JobError
 from umbel.server.tracking import mlflow, tensorboard
-from umbel.server.tracking.tracker import Tracker, point_of, run_of
+from umbel.server.tracking.tracker import Tracker, list_final_points, point_of, run_of
 from umbel.tensors.placeholder import is_placeholder_file
 
 POLL_SECONDS = 2.0
@@ -144,6 +145,8 @@ class _Follower(threading.Thread):
                 self._offset = 0
             self._catch_up(self._tracker)
             if result is not None:
+                if points := list_final_points(read_results(self._history.parent), time.time()):
+                    self._tracker.log(points)
                 self._tracker.finish(*result)
         except Exception as error:  # each library and storage driver has its own
             self._tracker = None

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
@@ -66,3 +66,14 @@ def point_of(record: Mapping[str, Any]) -> TrackedRound:
     values = {f"{phase}/{name}": value for phase in ("train", "evaluate") for name, value in record[phase].items()}
     values |= {f"round/{name}": record[name] for name in COUNTS if record.get(name) is not None}
     return TrackedRound(record["round"], record["started"] + seconds, {**values, "round/seconds": seconds})
+
+
+def list_final_points(results: Iterable[Mapping[str, Any]], now: float) -> list[TrackedRound]:
+    """Returns the values that a job publishes only at its end. Their rounds have shown the loss already."""
+    points = []
+    for result in results:
+        if values := {
+            f"evaluate/{name}": value for name, value in result.get("evaluate", {}).items() if name != "loss"
+        }:
+            points.append(TrackedRound(result["round"], now, values))
+    return points
