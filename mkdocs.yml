@@ -57,19 +57,9 @@ validation:
   unrecognized_links: warn
   anchors: warn
 
-# Monitoring links each runbook. The other pages only link to the new places of their sections.
+# Monitoring links each runbook.
 not_in_nav: |
   /runbooks/
-  /reference/demo.md
-  /reference/programs.md
-  /reference/silo-settings.md
-# Messages of earlier releases name these files, which only say where their page is now.
-exclude_docs: |
-  /large-models.md
-  /model.md
-  /platforms.md
-  /site.md
-  /tables.md
 
 nav:
   - Home:

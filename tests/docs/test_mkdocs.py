@@ -14,10 +14,6 @@ from python_examples import DEFINITIONS
 from .copy import shell
 from .text import ROOT, links
 
-# Messages and charts of released versions name these pages, so a file there leads to the new place.
-MOVED = ("large-models.md", "model.md", "platforms.md", "site.md", "tables.md")
-# These pages only link to the new places of their sections.
-MERGED = ("reference/demo.md", "reference/programs.md", "reference/silo-settings.md")
 FORGE = "https://forge.example.org/umbel/blob/main"
 
 
@@ -61,4 +57,4 @@ def test_a_broken_link_fails_the_build(link: str, tmp_path: Path, caplog: pytest
 def test_the_index_links_every_page() -> None:
     indexed = {link.partition("#")[0] for link in links(ROOT / "docs/index.md")}
     manual = {page.relative_to(ROOT / "docs").as_posix() for page in (ROOT / "docs").rglob("*.md")}
-    assert {page for page in manual if not page.startswith("runbooks/")} - indexed == {"index.md", *MOVED, *MERGED}
+    assert {page for page in manual if not page.startswith("runbooks/")} - indexed == {"index.md"}
