@@ -226,16 +226,6 @@ def test_two_commands_at_the_same_moment_leave_an_intact_record(silo: Silo) -> N
     assert sorted(silo.recorded()) == [("digits", "Denied", "ada"), ("other", "Denied", "ada")]
 
 
-@pytest.mark.parametrize("silo", [pytest.param("namespace", marks=pytest.mark.api)], indirect=True)
-def test_an_earlier_release_finds_each_document_as_the_first_value(silo: Silo, api: Api) -> None:
-    silo.ask("deny", "digits")
-    silo.ask("approve", "other", "--jobs=3")
-    silo.run_agent_until_it_gives_receipts()
-    listed = api.client.listed(kube.CONFIG_MAP.path(silo.namespace), "umbel.dev/component=approvals")
-    assert all(len(item["data"]) > 1 for item in listed)
-    assert [next(iter(item["data"])) for item in listed] == ["answers.json", "requests.json", "series.json"]
-
-
 def test_an_approver_requests_changes_and_then_denies_permanently(silo: Silo) -> None:
     def status_of(version: str) -> str:
         asked = requests_text({REQUEST.name: replace(REQUEST, uid=version)})

@@ -212,13 +212,3 @@ def test_refusals(silo: Silo, spec: Object, message: str) -> None:
 def test_a_program_is_refused(silo: Silo) -> None:
     manifest = silo.write("analysis", analysis=None, app={"client": "ages:app", "program": "ages:program"})
     assert "has a custom program" in silo.ask("try", manifest, fails=True)
-
-
-def test_an_environment_without_trials_is_named(silo: Silo, tmp_path: Path) -> None:
-    """The stand-in for an earlier release is a package that lacks the module."""
-    (tmp_path / "old/umbel/runner").mkdir(parents=True)
-    (tmp_path / "old/umbel/__init__.py").touch()
-    silo.site["process"]["environment"] = {"PYTHONPATH": f"{tmp_path}/old"}
-    assert "has an Umbel version that does not support trials; upgrade it" in silo.ask(
-        "try", silo.write(), "--yes", fails=True
-    )

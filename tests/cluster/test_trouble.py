@@ -67,7 +67,7 @@ def test_a_server_that_cannot_be_configured_fails_with_its_own_words(federation:
         failed = job.condition("Failed")
         assert failed["reason"] == "ServerMisconfigured"
         assert "spec.app.client" in failed["message"]
-        assert "spec.app.client" in federation.umbel("model", "logs", "wrong-client")
+        assert "spec.app.client" in federation.umbel("logs", "wrong-client")
 
 
 def test_a_silo_that_is_away_when_the_job_is_deleted_cleans_up_when_it_is_back(

@@ -9,5 +9,8 @@
       lines:
         - "- *--allow-old-encoding"
         - "- *allowOldEncoding"
+    - reason: It was a hidden name of `umbel logs`.
+      lines:
+        - "- *umbel model logs*"
   rights: []
   behavior: []

@@ -450,7 +450,4 @@ class PrivacyFile:
             fields["declared_loss"] = True
         elif not (self.declared_loss and noise is not None and noise.in_silos):
             del fields["declared_loss"]
-        for name in ("trials", "best_trials", "undebited"):  # a client refuses the fields that are newer than it is
-            if not fields[name]:
-                del fields[name]
         return json.dumps(fields, sort_keys=True)

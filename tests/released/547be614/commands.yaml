@@ -79,7 +79,7 @@
 - line: agent show --manifest job.yaml --site site.yaml
 - line: hub run --submitters-checked
 - line: hub uninstall --release umbel
-- line: model logs ct --pod-label team=research
+- line: logs ct --pod-label team=research
 - line: model report ct --export tables/ --out ct.html
 - line: run job.yaml --dry-run --try-restart
 - line: run job.yaml --output run/

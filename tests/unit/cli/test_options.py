@@ -108,9 +108,3 @@ def test_a_folder_without_a_manifest_is_named(command: str, tmp_path: Path) -> N
 @pytest.mark.parametrize("command", ["run", "simulate"])
 def test_an_analysis_has_no_rounds(command: str) -> None:
     assert "has no rounds" in umbel(command, ANALYSIS, "--rounds", 2, fails=True)
-
-
-def test_the_earlier_name_of_logs_works_and_is_not_listed() -> None:
-    assert "Print the log of a job's server" in umbel("model", "logs", "--help")
-    assert "  logs  " not in umbel("model", "--help")
-    assert "  logs  " in umbel("--help")

@@ -77,8 +77,8 @@ def details(
 
 
 def warnings(request: ApprovalRequest) -> list[str]:
-    """Returns a warning for each setting of a job that protects little. A hub of an earlier release shows
-    allowIndividualRelease only as a minCohort of 1."""
+    """Returns a warning for each setting of a job that protects little. A minCohort of 1 gets one even if the
+    hub does not claim allowIndividualRelease."""
     if request.individual_release:
         return [INDIVIDUAL_RELEASE, *_weak_terms(request.terms)]
     return ([ONE_SILO] if request.privacy.get("minCohort") == 1 else []) + _weak_terms(request.terms)

@@ -64,13 +64,9 @@ def table_changed(client: FederatedClient, site: SiteFile, started_with: str) ->
     """Returns whether a client must restart to get the table's settings.
 
     Args:
-        started_with: The `table_digest` with which the client was started. Agents of Umbel 0.2 recorded no digest.
-            Their clients keep running after an upgrade, until the site sets `localValues`.
+        started_with: The `table_digest` with which the client was started.
     """
-    if started_with:
-        return started_with != table_digest(client, site)
-    settings = site.datasets[client.dataset].table
-    return bool(settings and settings.local_values)
+    return started_with != table_digest(client, site)
 
 
 def earlier_state(client: FederatedClient, folder: object) -> dict[str, str]:

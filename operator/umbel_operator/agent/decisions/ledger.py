@@ -18,9 +18,7 @@ from umbel_operator.agent.settings.privacy import DatasetBudget
 STATES_KEPT = 2000  # an older job that comes back with a new state is debited again
 ROUNDING = 1e-9  # so that one job may have the whole budget
 LEAST_EPSILON = 0.01  # the least that a job can have
-# The keys of the debit with which a ledger was opened. Umbel 0.2 stored too small a cost under the second.
-OPENING = "opening"
-OPENING_OF_0_2 = ""
+OPENING = "opening"  # the key of the debit with which a ledger was opened
 
 
 class StoredModel(BaseModel):
@@ -84,8 +82,9 @@ class Ledger(StoredModel):
 
     def epsilon(self, delta: float, more: float = 0.0) -> float:
         """Returns the ε that is spent, with a cost of ``more`` added."""
-        cost = math.fsum(self._costs(delta))
-        if not more and self.debits.keys() <= {OPENING, OPENING_OF_0_2}:
+        costs = self._upgrade_costs(delta)
+        cost = math.fsum(costs.values())
+        if not more and costs.keys() <= {OPENING}:
             return self._opening_epsilon(cost, delta)
         return epsilon_at(self.order, cost + more, delta)
 
@@ -96,14 +95,17 @@ class Ledger(StoredModel):
             so_far = so_far.debited(key, debit)
             yield debit, so_far.epsilon(delta)
 
-    def _costs(self, delta: float) -> Iterator[float]:
-        """Umbel 0.2 stored the opening ε less the conversion term, or zero if that was negative. Adding the term again
-        gives that ε, or the most that it can have been."""
-        for key, debit in self.debits.items():
-            if key == OPENING_OF_0_2:
-                yield self._gaussian_cost(epsilon_at(self.order, max(debit.cost, ROUNDING), delta), delta)
-            else:
-                yield debit.cost
+    def _upgrade_costs(self, delta: float) -> dict[str, float]:
+        """Returns each debit's cost in today's form. The stored debits stay, since the audit record has their keys.
+
+        Umbel 0.2 stored the opening ε less the conversion term, or zero if that was negative, under an empty key.
+        Adding the term again gives that ε, or the most that it can have been.
+        """
+        costs = {key: debit.cost for key, debit in self.debits.items()}
+        if "" in costs:
+            opening_epsilon = epsilon_at(self.order, max(costs.pop(""), ROUNDING), delta)
+            costs[OPENING] = costs.get(OPENING, 0.0) + self._gaussian_cost(opening_epsilon, delta)
+        return costs
 
     def _gaussian_cost(self, epsilon: float, delta: float) -> float:
         return Allowance.of(max(epsilon, LEAST_EPSILON), delta).at(self.order).cost

@@ -84,7 +84,7 @@ def final_of(message: str) -> int | None:
 
 
 def code_failed(message: str) -> bool:
-    """Whether a client's last message says that the user's code has failed. Earlier versions do not report that."""
+    """Whether a client's last message says that the user's code has failed."""
     content = _parse_message(message)
     return content.get("codeFailed") is True and content.get("final") is None
 
@@ -95,7 +95,7 @@ def says_paused(message: str) -> bool:
 
 
 def rounds_sent(message: str) -> str | None:
-    """Reads from a client's last message for which rounds it has sent an update. Earlier versions do not say that."""
+    """Reads from a client's last message for which rounds it has sent an update."""
     return _valid_rounds(_parse_message(message).get("sent"))
 
 

@@ -15,11 +15,6 @@ from umbel_operator.agent.values.managed_client import Diagnosis, not_ready
 from umbel_operator.client_schema import PAUSED
 from umbel_operator.conditions import Condition
 
-HUB_TOO_OLD = (
-    "the client will not stay paused, because the hub does not wake clients; the hub needs Umbel 0.10 or newer"
-)
-MAY_PAUSE = "the client may pause, and its log says why if it does not; it needs an image with Umbel 0.10 or newer"
-
 
 def stays_paused(client: FederatedClient, pause: str) -> bool:
     """Whether the client is paused, and the hub is going to wake it but has not done so yet."""

@@ -334,9 +334,6 @@ def _status_if_changed(
         status["pause"] = pause
     if final_round is not None:
         status["finalModel"] = {"round": final_round}
-    # The CRD of a hub older than 0.4 drops the failure, which is no reason to write it again and again.
-    if "failure" not in client.status and _is_same_status(status, client.status):
-        return None
     if failure is not None:
         status["failure"] = failure.as_json()
     return None if _is_same_status(status, client.status) else status

@@ -19,7 +19,6 @@ from umbel_operator import client_schema, kube, logs
 from umbel_operator.agent.approvals.queue import ApprovalQueue
 from umbel_operator.agent.audit import entries
 from umbel_operator.agent.backends.base import Backend
-from umbel_operator.agent.decisions.pausing import HUB_TOO_OLD, MAY_PAUSE
 from umbel_operator.agent.decisions.policy import INVALID, Decision
 from umbel_operator.agent.decisions.reconcile import (
     ACCEPTED,
@@ -128,7 +127,6 @@ class Worker:
         self._pending_seconds = 0.0
         self._last_seen_pending: float | None = None
         self._logged_outcome: Outcome | None = None
-        self._logged_pausing = ""
         context.places.expect(name)
 
     @property
@@ -253,7 +251,6 @@ class Worker:
         await context.approvals.wait_for_answers()
         clocks = self._advance_clocks(client, managed)
         self._note_snapshot(client, managed)  # first, because the decider starts no client until the record is stored
-        self._explain_pausing(client, managed)
         decider = Decider(context.site, context.approvals, context.privacy, context.record)
         decision, privacy = await decider.decide(client, managed, clocks.now)
         expiry = identity.expiry(client.certificate) if decision.allowed else None
@@ -269,15 +266,6 @@ class Worker:
         await context.backend.execute(plan)
         context.metrics.writes.labels("Silo").inc(len(plan.actions))
         return plan
-
-    def _explain_pausing(self, client: FederatedClient, managed: ManagedClient) -> None:
-        """Logs once what pausing depends on. An older client ignores the setting, and cannot log that itself."""
-        if self._context.site.policy.pause_after_seconds is None or not managed.runs:
-            return
-        message = HUB_TOO_OLD if client.wake is None else MAY_PAUSE
-        if message != self._logged_pausing:
-            self._logged_pausing = message
-            logs.info(message, client=self.name)
 
     def _note_snapshot(self, client: FederatedClient, managed: ManagedClient) -> None:
         """Tells the administrator of a snapshot, or of its fault, once."""

@@ -75,15 +75,9 @@ class PrivacyClaim:
         return grants.with_state(self._job_key, self.state)
 
     def is_put_off(self, grants: Grants) -> bool:
-        """Whether the debit waits for the job's preflight.
-
-        A client older than 0.4 refuses a `PrivacyFile` that says so, and reports no failure. For such a client the
-        debit is made at once, and it gets an ordinary file.
-        """
-        client = self.client
+        """Whether the debit waits for the job's preflight."""
         ledger = self.ledger(grants)
-        too_old = client.condition("Ready").get("reason") == "Refused" and "failure" not in client.status
-        may_wait = client.preflight and not self.terms.program and not too_old
+        may_wait = self.client.preflight and not self.terms.program
         return may_wait and ledger is not None and self._debit_key not in ledger.debits
 
     def ledger(self, grants: Grants) -> Ledger | None:

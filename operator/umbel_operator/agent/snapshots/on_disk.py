@@ -3,7 +3,7 @@
 snapshot/           in the folder of a client or a trial
   attempt.json      the dataset and the agent's run. The process holds a lock on it, and ends when it is removed.
   outcome.json      the process's answer, which it writes last
-  details.json      the fields of that answer which Umbel 0.7.0 does not know
+  details.json      more fields of that answer, if an agent of 0.8 to 0.10 has taken the snapshot
   snapshot.parquet  or snapshot.csv
 """
 

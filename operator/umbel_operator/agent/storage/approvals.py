@@ -1,7 +1,6 @@
 """Stores requests, answers and series in three documents.
 
-The agent writes the requests. Only the administrator writes the answers and the series. Series are stored separately,
-because earlier releases could not read answers that contained a series.
+The agent writes the requests. Only the administrator writes the answers and the series.
 
 Two more texts are stored with these documents, as `values.unrecorded` explains: the agent's receipts with the requests,
 and the decisions that wait for a receipt with the answers and the series.
@@ -212,7 +211,7 @@ class ConfigMapStore:
     silos with the same name but different hubs may share a namespace.
 
     Earlier releases had one pair of ConfigMaps for all agents. That pair is still read until the agent has its own. It
-    is also used by an agent that has no such Secret, or no permission to write other ConfigMaps.
+    is also used by an agent that has no such Secret.
     """
 
     def __init__(self, api: kube.Kube, namespace: str, silo: str, agent: str = "") -> None:
@@ -238,21 +237,16 @@ class ConfigMapStore:
 
     async def _data(self) -> dict[str, dict[str, str]]:
         """Returns the data of each document's ConfigMap."""
-        data_by_name = await _list_data(self._api, self._namespace, self._silo)
-        return {
-            name: data_by_name.get(self._name(name), data_by_name.get(self._legacy_name(name), {}))
-            for name in DOCUMENTS
-        }
+        data_by_name = self._upgrade(await _list_data(self._api, self._namespace, self._silo))
+        return {name: data_by_name.get(self._name(name), {}) for name in DOCUMENTS}
+
+    def _upgrade(self, stored: Mapping[str, dict[str, str]]) -> dict[str, dict[str, str]]:
+        """Gives the agent each shared ConfigMap of an earlier release for which it has none of its own yet."""
+        return {self._name(name): stored.get(self._legacy_name(name), {}) for name in DOCUMENTS} | dict(stored)
 
     async def write_requests(self, text: str, receipts: str = "", approved_images: str = "") -> None:
         config_map = self._config_map(REQUESTS, text, {RECEIPTS: receipts, APPROVED_IMAGES: approved_images})
-        try:
-            await self._api.apply(config_map, manager=AGENT_MANAGER)
-        except kube.ApiError as error:
-            if error.status != 403 or not self._agent:
-                raise
-            await ConfigMapStore(self._api, self._namespace, self._silo).write_requests(text, receipts, approved_images)
-            self._agent = ""
+        await self._api.apply(config_map, manager=AGENT_MANAGER)
 
     async def write_answers(
         self, text: str, before: str, document: str = ANSWERS, update: Update = _unchanged, *, until_changed: str = ""

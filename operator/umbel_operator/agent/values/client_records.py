@@ -92,12 +92,7 @@ class ClientStart:
     moved: float | None = None
 
     def text(self) -> str:
-        """Leaves out the newer fields unless they are set, because agents of earlier versions do not know them."""
-        fields = dataclasses.asdict(self)
-        for name in ("cancelled", "stalled", "outlet", "moved"):
-            if not fields[name]:
-                del fields[name]
-        return json.dumps(fields, indent=1)
+        return json.dumps(dataclasses.asdict(self), indent=1)
 
     @staticmethod
     def parse(text: str) -> ClientStart | None:

@@ -12,10 +12,7 @@ REQUEST_VARIABLE = "UMBEL_SNAPSHOT_REQUEST"
 PASSWORD_VARIABLE = "UMBEL_DATABASE_PASSWORD"  # in a pod
 RETRY_SECONDS = 15.0  # after an outage
 UNCLEAR_RETRY_SECONDS = (60.0, 900.0, 3600.0)  # after each login that may have had a wrong password
-# Umbel 0.7.0 refuses a field that it does not know, and would take another snapshot in the middle of a job. So these
-# are left out unless they are set, and those of an outcome are stored beside it, as its details.
-LATER_FIELDS = ("refusal", "unclear_logins", "is_in_pod", "has_time_zone", "is_unclear", "types")
-DETAILS_FILE = "details.json"
+DETAILS_FILE = "details.json"  # up to 0.10, some fields of an outcome were stored beside it
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,8 +26,6 @@ class SnapshotRequest:
         expected_columns: Set only by a check.
         refusal: Why the query must not be run, or "".
         unclear_logins: The count from the last attempt's `SnapshotFault`.
-        is_in_pod: Whether the program runs in a pod. A pod has only one message, so the outcome then includes its
-            details. Otherwise the details go into `DETAILS_FILE`.
         has_time_zone: Whether the dataset's table sets `timeZone`, so that timestamps need their offsets.
     """
 
@@ -45,7 +40,6 @@ class SnapshotRequest:
     expected_columns: Sequence[str] = ()
     refusal: str = ""
     unclear_logins: int = 0
-    is_in_pod: bool = False
     has_time_zone: bool = False
 
     def text(self) -> str:
@@ -110,19 +104,13 @@ def encode_outcome(outcome: Outcome) -> str:
     return _as_json(outcome)
 
 
-def split_outcome(outcome: Outcome) -> tuple[str, str]:
-    """Returns the two texts to store: the outcome as every release reads it, and its details."""
-    details = {name: value for name, value in asdict(outcome).items() if name in LATER_FIELDS}
-    return json.dumps(without_details(outcome), ensure_ascii=False), json.dumps(details)
-
-
-def without_details(outcome: Outcome) -> dict[str, Any]:
-    return {name: value for name, value in asdict(outcome).items() if name not in LATER_FIELDS}
+def without_details(snapshot: TakenSnapshot) -> dict[str, Any]:
+    """Returns the fields that an audit entry has."""
+    return {name: value for name, value in asdict(snapshot).items() if name != "types"}
 
 
 def _as_json(message: SnapshotRequest | Outcome) -> str:
-    fields = {name: value for name, value in asdict(message).items() if value or name not in LATER_FIELDS}
-    return json.dumps(fields, ensure_ascii=False)
+    return json.dumps(asdict(message), ensure_ascii=False)
 
 
 def decode_outcome(text: str, details: str = "") -> Outcome | None:

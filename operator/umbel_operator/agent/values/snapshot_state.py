@@ -14,7 +14,7 @@ from umbel_operator.agent.values.snapshot_messages import Outcome, SnapshotFault
 SNAPSHOT_OF = "umbel.dev/snapshot-of"  # a label of a snapshot's objects, with the client's name
 SNAPSHOT_FOR = "umbel.dev/snapshot-for"  # and one with the job's
 OUTCOME = "umbel.dev/outcome"  # an annotation of its claim
-OUTCOME_DETAILS = "umbel.dev/outcome-details"  # and one with what Umbel 0.7.0 does not know of it
+OUTCOME_DETAILS = "umbel.dev/outcome-details"  # more of its fields, as agents of 0.8 to 0.10 stored them
 POLL_SECONDS = 2.0
 AGENT_RUN = secrets.token_hex(4)  # tells this process's attempts from those of an earlier agent
 

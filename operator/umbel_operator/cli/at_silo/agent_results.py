@@ -32,10 +32,7 @@ from umbel_operator.cli.output import is_special, save_record, writing
 from umbel_operator.kube import ApiError
 
 MODEL = "model.safetensors"
-NO_TRIAL_MODEL = (
-    "no locally trained model found in this silo; `umbel agent try MANIFEST --train` keeps one, unless the job's "
-    "image has an Umbel older than 0.7"
-)
+NO_TRIAL_MODEL = "no locally trained model found in this silo; `umbel agent try MANIFEST --train` keeps one"
 NOT_STARTED = "has not started, and then the agent's own log says why"
 UID = click.option("--uid", default="", help="Prefix of the job's uid, for an earlier job of that name.")
 IMAGE = click.option(
@@ -63,15 +60,7 @@ def logs(job: str, uid: str, image: str, **where: Any) -> None:
     if obstacle:
         raise CliError(f"{job}: its client cannot start, since {obstacle}")
     if not text.getvalue():
-        raise CliError(f"{job}: no log found; its client is older than Umbel 0.2, or {NOT_STARTED}")
-    if state.site.policy.pause_after_seconds is not None and state.run(lambda it: _is_older_client(it, client)):
-        note = "no client of Umbel 0.10 or newer has run, and older ones ignore policy.pauseAfterSeconds"
-        click.echo(f"{job}: {note}", err=True)
-
-
-async def _is_older_client(storage: SiloStorage, client: ClientChoice) -> bool:
-    """Every client that can pause also records its times."""
-    return not await storage.client_files(client).copy_state([time_totals.FILE], io.BytesIO())
+        raise CliError(f"{job}: no log found; its client {NOT_STARTED}")
 
 
 async def _copy_log(storage: SiloStorage, client: ClientChoice, into: BinaryIO) -> str:
@@ -132,7 +121,7 @@ def metrics(job: str, uid: str, image: str, **where: Any) -> None:
     state = AgentState.of(**where)
     client = ClientChoice(job, uid, image)
     content = io.BytesIO()
-    why = "an analysis has none, and a training has none until its client (Umbel 0.4 or newer) has evaluated"
+    why = "an analysis has none, and a training has none until its client has evaluated"
     missing = CliError(f"{job}: no metrics found in this silo; {why}")
     try:
         queue_seconds = state.run(lambda storage: _copy_metrics(storage, client, content))
@@ -176,7 +165,7 @@ async def _copy_metrics(storage: SiloStorage, client: ClientChoice, into: Binary
 def _describe_times(totals: time_totals.TimeTotals | None, queue_seconds: float) -> str:
     waited = f"waited {as_duration(queue_seconds)} in the queue"
     if totals is None:
-        return f"its clients {waited}; none has recorded its running time, which needs Umbel 0.10 or newer"
+        return f"its clients {waited}; none has recorded its running time"
     starts = "1 start" if totals.starts == 1 else f"{totals.starts} starts"
     work = f"trained {as_duration(totals.trained)}, evaluated {as_duration(totals.evaluated)}"
     return f"its clients ran {as_duration(totals.ran)} in {starts}, {work}, and {waited}"

@@ -44,7 +44,6 @@ from umbel_operator.cli.at_silo.manifest_request import allowing_any_image, as_i
 RESULT = trial_messages.RESULT.encode()
 FACTS = trial_messages.FACTS.encode()
 ANALYSIS = analysis_trial_result.PREFIX.encode()
-TOO_OLD = f"No module named {trial_messages.MODULE}".encode()
 LINE = re.compile(rb"[^\r\n]*[\r\n]")  # a progress bar ends its lines with a carriage return
 
 
@@ -132,7 +131,6 @@ class TrialOutput:
         self.facts: TrialFacts | None = None
         self.analysis = b""
         self.is_model_kept = False
-        self.is_too_old = False
         self.has_killed_child = False
         self._unfinished = b""
 
@@ -145,7 +143,6 @@ class TrialOutput:
             self.analysis = analysis or self.analysis
             text, is_result, result = text.partition(RESULT)
             text, has_facts, facts = text.partition(FACTS)
-            self.is_too_old |= TOO_OLD in line
             self.has_killed_child |= BY_SIGKILL.encode() in line  # a script runs in a child of the trial's process
             click.echo(text.decode(errors="replace"), nl=bool((is_result or has_facts) and text))
             if has_facts:
@@ -253,24 +250,14 @@ async def _run(trial: Trial, workloads: Workloads, output: TrialOutput, *, share
 
 
 def _explain_failure(code: int, output: TrialOutput, trial: Trial, job: FederatedJob) -> int:
-    """Returns the exit code. Raises CliError if the job's code has not even begun."""
+    """Returns the exit code."""
     site = trial.site
-    if output.is_too_old and site.local_code:
-        raise CliError(
-            f"{site.local_code[0]} has an Umbel version that does not support trials; upgrade it to the agent's release"
-        )
-    if output.is_too_old:
-        raise CliError(
-            "the image's Umbel version does not support trials; the job's author must rebuild it with a newer version"
-        )
     if site.container is not None and code in (spec.NOT_PULLED, spec.NOT_STARTED):
         return exit_codes.MISCONFIGURED  # the runner has said why
     if code == 128 + signal.SIGKILL or output.has_killed_child:
         _tell(f"failed: the trial was killed, perhaps for lack of memory; {describe_memory_limit(trial.client, site)}")
         return exit_codes.FAILED
     _tell("failed: see the output above. It can contain your data, such as patients' rows; remove them before sharing")
-    if job.spec.analysis:
-        _tell("the trial of an analysis needs an image or a runtime with Umbel 0.7 or newer")
     if job.spec.app.sample:
         _tell(f"the script also runs on the job's own {job.spec.app.sample}; an error there is the author's to correct")
     return exit_codes.FAILED
@@ -314,7 +301,7 @@ def _keep_results(
     if output.is_model_kept:
         click.echo(f"`umbel agent model {name} --alone` copies its model")
     else:
-        _tell("its model is not kept" + ("" if output.facts else ", since the trial's Umbel is older than 0.7"))
+        _tell("its model is not kept")
     if output.metrics:
         keep_metrics(state, client, job, output.metrics, output.facts)
         click.echo(f"trained alone; `umbel agent metrics {name}` shows this beside the job's model")

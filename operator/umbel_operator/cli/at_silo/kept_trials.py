@@ -69,10 +69,7 @@ def share_trial(state: AgentState, client: FederatedClient, job: FederatedJob, f
         CliError: If no job could be compared with this trial.
     """
     if facts is None:
-        raise CliError(
-            "--share: cannot share the trial, because it ran with Umbel 0.6 or older; repeat the trial with a newer "
-            "version"
-        )
+        raise CliError("--share: cannot share the trial, because it has not reported its data and settings; repeat it")
     spec = resolve(job).spec
     metrics = {
         metric.name: facts.last.metrics[metric.name] for metric in spec.metrics if metric.name in facts.last.metrics

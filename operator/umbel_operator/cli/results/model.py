@@ -299,7 +299,7 @@ def logs(
 
     text = with_hub(kubeconfig, context, work)
     if not text:
-        why = f"its server has not started (see `kubectl describe fj {job}`), or its image is older than Umbel 0.2"
+        why = f"its server has not started (see `kubectl describe fj {job}`)"
         raise CliError(f"{job}: no log found; {why}")
     click.echo(text.decode(errors="replace"), nl=False)
 
@@ -568,5 +568,3 @@ def _listed(found: list[volumes.ModelVolume]) -> str:
 
 add_alias(model, "ls", "list")
 add_alias(model, "rm", "remove")
-model.add_command(logs)
-add_alias(model, "logs", "logs")  # hides the earlier name of `umbel logs`

@@ -117,9 +117,6 @@ def _read_claim(folder: Path) -> Gpus:
     if folder.parent.name == TRIALS and not is_locked(folder.with_name(folder.name + TRIAL_LOCK)):
         return {}  # the trial's command is gone, as after a reboot
     try:
-        spec = ContainerSpec.read(folder)
-        if not spec.dataset:  # Umbel 0.6 has started it, and gave every container the first GPUs
-            return {resource: _first_gpus(count) for resource, count in requested_gpus(spec).items()}
         return dict(json.loads((folder / CLAIMED_GPUS).read_text()))
     except (FileNotFoundError, ValueError):
         return {}

@@ -93,8 +93,8 @@ class ClientSnapshot:
         elif attempt.is_running:
             draft.recheck_in(snapshot_state.POLL_SECONDS)
         elif attempt.outcome is not None and attempt.outcome != self._noted:
-            outcome, details = snapshot_messages.split_outcome(attempt.outcome)
-            draft.actions.append(SetAnnotations(CLAIM, self.name, {OUTCOME: outcome, OUTCOME_DETAILS: details}))
+            outcome = snapshot_messages.encode_outcome(attempt.outcome)
+            draft.actions.append(SetAnnotations(CLAIM, self.name, {OUTCOME: outcome}))
             draft.recheck_in(0.0)
         elif attempt.is_due(now):
             remove_snapshots([pod], draft)

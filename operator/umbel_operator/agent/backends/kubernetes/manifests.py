@@ -259,18 +259,6 @@ def table_digest_of(deployment: Object) -> str:
     return str((deployment["metadata"].get("annotations") or {}).get(TABLE_DIGEST, ""))
 
 
-def earlier_deployment(deployment: Object) -> Object:
-    """Returns the Deployment as earlier versions made it, without a volume for shared memory."""
-    deployment = copy.deepcopy(deployment)
-    deployment["metadata"]["annotations"].pop(TABLE_DIGEST, None)
-    del deployment["metadata"]["annotations"][DIGEST]
-    pod = deployment["spec"]["template"]["spec"]
-    (container,) = pod["containers"]
-    for entries in (pod["volumes"], container["volumeMounts"]):
-        entries[:] = [entry for entry in entries if entry["name"] != "shared"]
-    return stamped(deployment)
-
-
 def server_of(deployment: Mapping[str, Any]) -> ServerAddress | None:
     """Returns the server that a Deployment was made for."""
     try:

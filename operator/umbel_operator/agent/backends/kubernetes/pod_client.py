@@ -258,7 +258,7 @@ class PodClient:
             checked = with_path_check(manifests.with_gpu_check(deployment, client, site), self._image)
             if (
                 existing is None
-                or _needs_restart(deployment, existing)
+                or _differs(deployment, existing)
                 or client_variables.table_changed(client, site, manifests.table_digest_of(existing))
                 or existing["spec"].get("replicas") != replicas
                 or manifests.pause_of(existing) != pause
@@ -382,11 +382,6 @@ def _bound(volume: Object | None) -> bool:
 def _differs(wanted: Object, existing: Object) -> bool:
     annotations = (existing.get("metadata") or {}).get("annotations") or {}
     return bool(annotations.get(DIGEST) != wanted["metadata"]["annotations"][DIGEST])
-
-
-def _needs_restart(wanted: Object, existing: Object) -> bool:
-    """Whether the client has to be restarted. A client that an earlier version has started goes on after an upgrade."""
-    return _differs(wanted, existing) and _differs(manifests.earlier_deployment(wanted), existing)
 
 
 def _is_terminating(objects: Iterable[Object]) -> bool:

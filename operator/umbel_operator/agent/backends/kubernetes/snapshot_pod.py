@@ -108,7 +108,7 @@ def _container(image: AgentImage, request: SnapshotRequest) -> Object:
         "env": [
             {
                 "name": snapshot_messages.REQUEST_VARIABLE,
-                "value": replace(request, outcome_file=TERMINATION_LOG, is_in_pod=True).text(),
+                "value": replace(request, outcome_file=TERMINATION_LOG).text(),
             }
         ],
         "resources": {"requests": {"cpu": "100m", "memory": "256Mi"}, "limits": {"cpu": "1", "memory": MEMORY}},

@@ -110,8 +110,6 @@ class ProcessClient(FolderClient):
         own_folder = self._own_folder
         if own_folder is None:
             return
-        if own_folder.start is not None:  # an earlier version did not record the first start
-            self._record_first_start_at(own_folder, own_folder.start.started, draft)
         if not wanted:
             self._end_client(own_folder, draft)
             return

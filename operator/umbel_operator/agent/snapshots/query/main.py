@@ -86,14 +86,8 @@ def _remove_rows() -> None:
 
 
 def _write_outcome(request: SnapshotRequest, outcome: Outcome) -> None:
-    if request.is_in_pod:
-        answer = snapshot_messages.encode_outcome(outcome)
-    else:
-        answer, details = snapshot_messages.split_outcome(outcome)
-        with files.synced(Path(snapshot_messages.DETAILS_FILE)) as file:
-            file.write(details.encode())
     with files.synced(Path(request.outcome_file)) as file:
-        file.write(answer.encode())
+        file.write(snapshot_messages.encode_outcome(outcome).encode())
     files.sync(Path())
 
 

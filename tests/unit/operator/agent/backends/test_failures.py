@@ -87,12 +87,12 @@ def give_up(bench: Bench) -> None:
     bench.folders = {folder: replace(kept, gave_up=MESSAGE) for folder, kept in bench.folders.items()}
 
 
-def test_a_process_whose_code_fails_and_a_hub_that_drops_the_field(tmp_path: Path) -> None:
+def test_a_process_whose_code_fails_is_reported_once(tmp_path: Path) -> None:
     machine = begun(Machine(tmp_path))
     give_up(machine)
     machine.end(machine.alive[0], 2)
     machine.one_pass()
-    assert (machine.said("Ready"), machine.fc["status"].pop("failure")) == (("False", "CodeFailed"), KEY_ERROR)
+    assert (machine.said("Ready"), machine.fc["status"]["failure"]) == (("False", "CodeFailed"), KEY_ERROR)
     assert machine.plan().status is None
 
 

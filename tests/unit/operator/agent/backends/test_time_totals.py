@@ -111,9 +111,7 @@ def test_a_pod_waits_until_it_has_a_node(is_scheduled: bool) -> None:
     assert diagnosis.queue_wait(waiting) == QueueWait(created, created + 120 if is_scheduled else None)
 
 
-def test_the_administrator_sees_the_totals_and_whether_the_client_is_too_old(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_the_administrator_sees_the_totals(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     site = {"silo": "a", "policy": {"pauseAfterSeconds": 600}, "datasets": {}, "process": {"python": sys.executable}}
     (tmp_path / "site.yaml").write_text(yaml.safe_dump(site))
     owner = Owner("digits-x", "digits", "default", "1" * 36)
@@ -131,7 +129,6 @@ def test_the_administrator_sees_the_totals_and_whether_the_client_is_too_old(
 
     table, times = ask("metrics")
     assert "waited 1 h 2 min in the queue; none has recorded its running time" in times
-    assert "older ones ignore policy.pauseAfterSeconds" in ask("logs")[1]
 
     (folder / "state" / time_totals.FILE).write_text('{"starts": 3, "ran": 300, "trained": 48, "evaluated": 2}\n')
     times = "ran 5 min in 3 starts, trained 48 s, evaluated 2 s, and waited 1 h 2 min in the queue"

@@ -271,7 +271,7 @@ def test_containers_get_different_gpus_or_wait(tmp_path: Path) -> None:
             runner.Runner(folder_with(spec, tmp_path / name), None).run()
         return str(error.value).partition(f"--device={NVIDIA}=")[2].partition(")")[0]
 
-    folder_with(replace(spec, dataset=""), tmp_path / "clients/of-umbel-0.6")
+    assert start("clients/first") == "0"
     assert [start("trials/abandoned"), start("clients/a"), start("clients/b")] == ["1", "1", "2"]
     with ThreadPoolExecutor() as pool:
         waiting = pool.submit(start, "clients/c")

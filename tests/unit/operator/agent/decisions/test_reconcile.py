@@ -14,7 +14,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from unit.operator.agent.silo import NAME, NOW, RUNNING, UID, World, ended, pod, site_file
 
-from umbel_operator.agent.backends.kubernetes import manifests
 from umbel_operator.agent.backends.kubernetes.actions import ApplyObject
 from umbel_operator.agent.decisions.reconcile import plan_error_report
 from umbel_operator.agent.values import federatedclient, identity
@@ -325,22 +324,6 @@ def test_a_deployment_that_was_scaled_by_hand_is_corrected(running: World) -> No
     running.one("Deployment")["spec"]["replicas"] = 3
     running.settle()
     assert running.replicas == 1
-
-
-def test_an_upgrade_of_the_agent_does_not_restart_its_clients(running: World) -> None:
-    """Otherwise an upgrade of the agent would restart all its clients at once."""
-    now = running.one("Deployment")
-    metadata = {name: value for name, value in now["metadata"].items() if name != "creationTimestamp"}
-    earlier = manifests.earlier_deployment({**now, "metadata": metadata})
-    key = next(key for key in running.objects if key[0] == "Deployment")
-    running.objects[key] = earlier
-    assert earlier != now
-    assert running.settle() == 0
-    running.change(desiredState="Suspended")
-    running.settle()
-    running.change(desiredState="Running")
-    running.settle()
-    assert running.one("Deployment")["spec"] == now["spec"]
 
 
 def test_a_removed_certificate_is_stored_again(running: World) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -70,17 +69,6 @@ def test_a_process_is_stopped_when_its_time_is_up(tmp_path: Path) -> None:
     assert not machine.alive
     assert machine.said("Accepted") == machine.said("Ready") == USED_UP
     assert not machine.only.secrets
-
-
-def test_a_client_that_an_earlier_version_started_has_a_limit_too(tmp_path: Path) -> None:
-    machine = brief(Machine(tmp_path, policy=SHORT))
-    machine.begin()
-    kept = machine.only
-    assert kept.start is not None
-    machine.folders = {kept.folder: replace(kept, begun=None)}
-    machine.now += 100
-    machine.one_pass()
-    assert machine.only.begun == kept.start.started
 
 
 def test_a_suspension_or_a_new_key_does_not_reset_the_time(tmp_path: Path) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from dataclasses import replace
 
 import pytest
 import yaml
@@ -12,7 +11,6 @@ from unit.operator.agent.bench import Machine, Queue
 from unit.operator.agent.silo import NAME, World, client, site_file
 
 from umbel.common.contracts import table_environment
-from umbel_operator.agent.backends.kubernetes import manifests
 from umbel_operator.agent.decisions import client_variables
 from umbel_operator.agent.values.request import request_of, requests_text
 from umbel_operator.cli.at_silo.agent import agent
@@ -37,7 +35,7 @@ def set_table(silo: Machine | Queue | World, reading: dict) -> None:
 
 
 @pytest.mark.parametrize("backend", [Machine, Queue, World])
-def test_new_settings_restart_a_client_and_an_upgrade_does_not(backend: type, tmp_path) -> None:
+def test_new_settings_restart_a_client(backend: type, tmp_path) -> None:
     silo, names = backend(tmp_path), {"localNames": READING["localNames"]}
 
     def started(reading: dict) -> object:
@@ -49,12 +47,7 @@ def test_new_settings_restart_a_client_and_an_upgrade_does_not(backend: type, tm
     silo.settle()
     silo.sign()
     first = started({})
-    if backend is World:  # as an agent of 0.2 has left it
-        del silo.one("Deployment")["metadata"]["annotations"][manifests.TABLE_DIGEST]
-    else:
-        start = replace(silo.only.start, digest=silo.only.start.digest.partition("/")[0])
-        silo.folders[silo.only.folder] = replace(silo.only, start=start)
-    assert started(names) == first
+    assert started({}) == first
     assert first != started(READING) != started({}) != started(names)
 
 

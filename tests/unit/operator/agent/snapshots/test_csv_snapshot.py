@@ -64,8 +64,7 @@ def test_a_row_is_never_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
     assert read(tmp_path, "(1, 'a' || char(10) || '\"' || char(10) || '7,b'), (2, '')", {}) == [1, 2]
 
 
-def test_a_snapshot_of_0_7_0_gets_the_same_variables_so_that_its_client_runs_on() -> None:
+def test_a_snapshot_of_0_7_0_is_read_without_types() -> None:
     stored = '{"file": "snapshot.csv", "digest": "sha256:ab", "rows": 2, "taken_at": "", "query_digest": "cd"}'
     site = with_snapshot(site_file(datasets={"named": {}}), "named", decode_outcome(stored))
     assert site.datasets["named"].env == {"UMBEL_SNAPSHOT_DIGEST": "sha256:ab"}
-    assert encode_outcome(decode_outcome(stored)) == stored

@@ -100,12 +100,13 @@ async def test_a_mended_query_leaves_no_failure_while_the_client_starts(
     await silo.until(lambda: silo.starts)
 
 
-async def test_a_snapshot_is_stored_so_that_0_7_0_keeps_it_after_a_rollback(tmp_path: Path) -> None:
+async def test_a_snapshot_that_0_10_has_stored_in_two_files_is_read(tmp_path: Path) -> None:
     silo = silo_in(tmp_path)
     await silo.until(lambda: silo.starts)
     (outcome,) = files_in(tmp_path, "snapshot/outcome.json")
-    released = {"file", "digest", "rows", "taken_at", "query_digest"}
-    assert json.loads(outcome.read_text()).keys() == released
+    fields = json.loads(outcome.read_text())
+    outcome.with_name("details.json").write_text(json.dumps({"types": fields.pop("types")}))
+    outcome.write_text(json.dumps(fields))
     client = federatedclient.read(silo.hub.fc)
     snapshot = (await silo.backend.observe(NAME, client, silo.hub.site)).snapshot_state.snapshot
     assert snapshot.types == "n"

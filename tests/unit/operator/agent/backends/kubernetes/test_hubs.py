@@ -202,14 +202,6 @@ async def test_an_agent_takes_over_the_requests_of_a_released_one_at_its_start()
     assert set(read_requests((await store(api, "first-hub").read()).requests)) == {request.name}
 
 
-async def test_an_agent_with_the_rights_of_an_earlier_release_writes_where_it_may() -> None:
-    api = Cluster()
-    api.forbidden = ("umbel-requests-hospital-a.first-hub",)
-    agent = store(api, "first-hub")
-    await agent.write_requests("asked")
-    assert await agent.read() == await store(api).read() == Documents("asked")
-
-
 async def test_an_agent_that_is_removed_leaves_what_another_hubs_agent_needs() -> None:
     api = Cluster()
     released(api)
