@@ -70,15 +70,6 @@ def same(wanted: Mapping[str, Any], live: Mapping[str, Any] | None, applied: App
     return applied.stored == stored(live)
 
 
-def unless_made_earlier(
-    wanted: dict[str, Any], earlier: dict[str, Any], live: Mapping[str, Any] | None
-) -> dict[str, Any]:
-    """Returns ``earlier`` if ``live`` was made from it by an earlier release, else ``wanted``. So an upgrade of the
-    operator does not replace a running pod. None of the three needs to be stamped."""
-    annotated_digest = (((live or {}).get("metadata") or {}).get("annotations") or {}).get(DIGEST)
-    return earlier if annotated_digest == digest(earlier) else wanted
-
-
 def includes(live: Any, wanted: Any) -> bool:
     """Whether ``live`` contains everything that is in ``wanted``. It may contain more, such as defaults and fields of
     others.

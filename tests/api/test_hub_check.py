@@ -79,7 +79,7 @@ def test_from_a_new_hub_to_a_silo_that_has_joined(
 
     cleanup.enter_context(entrance(api, tmp_path, inner, port, host))
     code, lines = check(api.kubeconfig)
-    assert (code, set(lines.values()), len(lines)) == (0, {"good"}, 6)
+    assert (code, set(lines.values()), len(lines)) == (0, {"good"}, 7)
     _, lines = check(api.kubeconfig_for("umbel-system", "default"))
     assert lines[STORAGE].startswith("not checked, permission denied")
 

@@ -109,16 +109,16 @@ def test_a_silo_that_refuses_the_namespace_does_not_take_part(api: Api, operator
     until(lambda: gone(api, "admitted") and not clients(api, "admitted"), "deleted")
 
 
-def test_a_silo_with_an_older_agent_takes_part(api: Api, operator: Operator) -> None:
-    """Its Lease has no report, and its FederatedClient only a request and one condition."""
+def test_an_agent_may_report_less_or_more_than_the_hub_knows(api: Api, operator: Operator) -> None:
+    """One Lease has no report, and each FederatedClient has only a request and one condition."""
     install(api, [])
-    apply(api, *(obj for name in ("older", "newer", "absent") for obj in silo(name)))
-    beats, newer = report("older"), report("newer", "digits")
+    apply(api, *(obj for name in ("terse", "wordy", "absent") for obj in silo(name)))
+    beats, wordy = report("terse"), report("wordy", "digits")
     del beats["metadata"]["annotations"]
-    newer["metadata"]["annotations"][names.AGENT_REPORT] = '{"datasets":["digits"],"version":"9.0.0","regions":[1]}'
-    apply(api, beats, newer)
+    wordy["metadata"]["annotations"][names.AGENT_REPORT] = '{"datasets":["digits"],"version":"0.10.0","regions":[1]}'
+    apply(api, beats, wordy)
     operator.start()
-    apply(api, manifest("mixed", ["older", "newer", "absent"]))
+    apply(api, manifest("mixed", ["terse", "wordy", "absent"]))
     until(lambda: len(clients(api, "mixed")) == 3, "made", told=operator.log)
     ready = {"type": "Ready", "status": "True", "reason": "Running", "message": "", "lastTransitionTime": STAMP}
     for client in clients(api, "mixed"):
@@ -130,11 +130,11 @@ def test_a_silo_with_an_older_agent_takes_part(api: Api, operator: Operator) -> 
     until(lambda: status(api, "mixed").get("silos", {}).get("ready") == 2, "both ready", told=operator.log)
     assert condition(api, "mixed", "SilosReady")["message"] == "absent: NeverSeen"
     certified = {c["spec"]["silo"] for c in clients(api, "mixed") if c["spec"].get("certificate")}
-    assert certified == {"older", "newer"}
-    shown = {name: (api.client.find(f"{UMBEL}/silos/{name}") or {})["status"] for name in ("older", "newer")}
+    assert certified == {"terse", "wordy"}
+    shown = {name: (api.client.find(f"{UMBEL}/silos/{name}") or {})["status"] for name in ("terse", "wordy")}
     assert [found["conditions"][0]["reason"] for found in shown.values()] == ["AgentAlive", "AgentAlive"]
-    assert "datasets" not in shown["older"]
-    assert (shown["newer"]["datasets"], shown["newer"]["agentVersion"]) == (["digits"], "9.0.0")
+    assert "datasets" not in shown["terse"]
+    assert (shown["wordy"]["datasets"], shown["wordy"]["agentVersion"]) == (["digits"], "0.10.0")
     delete(api, "mixed")
     until(lambda: gone(api, "mixed") and not clients(api, "mixed"), "deleted")
 

@@ -8,7 +8,7 @@ metadata:
 spec:
   # Only the holder of the Lease reconciles.
   replicas: {{ .Values.replicas | default 1 }}
-  # An operator of 0.5 or earlier does not wait for the Lease, so it must not run beside another.
+  # Operators of two releases never run side by side.
   strategy:
     type: Recreate
   revisionHistoryLimit: 2

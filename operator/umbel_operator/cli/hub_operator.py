@@ -233,8 +233,9 @@ def check_command(kubeconfig: Path | None, context: str | None, namespace: str) 
     """Check that the hub can run a job.
 
     It checks that the hub serves Umbel's resource types, that they accept and refuse the right objects, and that the
-    operator is alive. Outside a pod, it also looks for a default StorageClass, and connects to the entrance. A hub
-    can work without these two, so their faults are warnings, which do not change the exit code.
+    operator is alive. Outside a pod, it also looks for a default StorageClass, connects to the entrance, and lists
+    agents and jobs of unsupported releases. A hub can work despite such faults, so they are warnings, which do not
+    change the exit code.
     """
     from umbel_operator.hub.check import NOT_CHECKED, check, check_from_outside
 

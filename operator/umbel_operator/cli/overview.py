@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from umbel.common.contracts import job_states
@@ -15,7 +15,9 @@ from umbel_operator.health import DEAF_SECONDS, HEARTBEAT
 from umbel_operator.hub.ca import rotation
 from umbel_operator.hub.ca.rotation import CA_SECRET, Keys
 from umbel_operator.hub.join import address
+from umbel_operator.hub.planning.participants import named
 from umbel_operator.hub.planning.waiting import only_queued
+from umbel_operator.hub.unsupported import VersionReport, check_versions
 from umbel_operator.kube import CONFIG_MAP, FEDERATED_JOB, LEASE, SECRET, SILO, Kube, Object
 
 CA_WARNING_SECONDS = 60 * 86_400.0  # a warning appears this long before the CA expires
@@ -43,6 +45,7 @@ class HubState:
     join_url: str
     silos: Objects
     jobs: Objects
+    versions: VersionReport = field(default_factory=VersionReport)
 
 
 async def read_state(kube: Kube, namespace: str) -> HubState:
@@ -64,6 +67,7 @@ async def read_state(kube: Kube, namespace: str) -> HubState:
     if secret is None and any(map(rotation.may_trust_a_ca, silos)):
         fault = rotation.missing_message(namespace)
     address_config = await kube.get(CONFIG_MAP, address.NAME, namespace)
+    jobs = await kube.list(FEDERATED_JOB)
     return HubState(
         now=kube.now(),
         heartbeat=seconds(renewed) if renewed else None,
@@ -71,7 +75,8 @@ async def read_state(kube: Kube, namespace: str) -> HubState:
         fault=fault,
         join_url=(address_config or {}).get("data", {}).get(address.URL, ""),
         silos=silos,
-        jobs=await kube.list(FEDERATED_JOB),
+        jobs=jobs,
+        versions=await check_versions(kube, namespace, silos, jobs),
     )
 
 
@@ -82,6 +87,8 @@ def lines(seen: HubState) -> Iterator[str]:
     yield f"joining    {seen.join_url or 'no join service; silos are added by `umbel silo add`'}"
     yield f"silos      {_counts(state(_ready(item)) for item in seen.silos)}"
     yield f"jobs       {_counts(map(job_state, seen.jobs))}"
+    if seen.versions.unknown:
+        yield f"versions   not checked for lack of a server's log: {named(seen.versions.unknown)}"
     for warning in warnings(seen):
         yield f"warning    {warning}"
 
@@ -94,6 +101,7 @@ def warnings(seen: HubState) -> Iterator[str]:
         if ends - seen.now < CA_WARNING_SECONDS:
             remedy = "`umbel hub ca rotate`" if seen.keys.phase == "Settled" else "its rotation is in progress"
             yield f"the CA expires at {timestamp(ends)}: {remedy}"
+    yield from seen.versions.mismatches
     yield from _listed(
         f"silo {item['metadata']['name']}: {found['message']}"
         for item in seen.silos
@@ -140,7 +148,8 @@ def _troubles(status: Object) -> Iterator[Any]:
         yield find(conditions, "Progressing")
     for type_ in ("ServerReady",) if only_queued(status) else ("ServerReady", "SilosReady"):
         condition = find(conditions, type_)
-        if condition.get("status") == "False" and condition["reason"] not in ORDINARY:
+        # `check_versions` reports a mismatch.
+        if condition.get("status") == "False" and condition["reason"] not in (*ORDINARY, "VersionMismatch"):
             yield condition
 
 

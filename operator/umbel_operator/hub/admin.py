@@ -9,7 +9,6 @@ from typing import Any
 
 import aiohttp
 
-from umbel.common.contracts.pinned_keys import NO_KEY
 from umbel.errors import UmbelError
 from umbel.wire.pki import server_name
 from umbel_operator.hub.observed import ServerInstructions
@@ -20,6 +19,7 @@ SECONDS = 3.0
 READ = (
     "uid",
     "epoch",
+    "version",
     "phase",
     "reason",
     "warnings",
@@ -54,6 +54,10 @@ class Unknown(Unreachable):
     reason."""
 
 
+class WrongMethod(Unreachable):
+    """The server knows the path, but not with this method."""
+
+
 class NotListening(Unreachable):
     """The connection was refused, as it is until a server that starts has its initial model."""
 
@@ -76,20 +80,26 @@ class Admin:
         """Returns the fields of ``/status`` that a reconcile reads, and the server's countdowns.
 
         The request also asks the server not to exit after the job's end, because its pod would start it again. And
-        it announces that this operator wakes paused silos. An earlier version of the server ignores both.
+        it announces that this operator wakes paused silos.
 
         Args:
             address: The admin port, as host:port.
         """
         status = await self._call("GET", address, "/status?stay=true&wakes=true", job, namespace)
+        if "version" not in status:
+            status["version"] = await self._find_version(address, job, namespace)
         return {name: status[name] for name in (*READ, *COUNTDOWNS) if name in status}
 
-    async def send(self, address: str, job: str, namespace: str, instructions: ServerInstructions) -> None:
-        members = instructions.members
+    async def _find_version(self, address: str, job: str, namespace: str) -> str:
+        """Servers report their version since 0.11, and have `PUT /requeuing` since 0.10. A GET changes nothing."""
         try:
-            await self._call("PUT", address, "/keys", job=job, namespace=namespace, body=instructions.keys)
-        except Unknown:  # an earlier version, which can shut out a silo only as a whole
-            members -= {silo for silo, pin in instructions.keys.items() if pin == NO_KEY}
+            with contextlib.suppress(WrongMethod):
+                await self._call("GET", address, "/requeuing", job, namespace)
+        except Unknown:
+            return "0.9 or older"
+        return "0.10"
+
+    async def send(self, address: str, job: str, namespace: str, instructions: ServerInstructions) -> None:
         spec = {
             "total": instructions.total,
             "activeDeadlineSeconds": instructions.deadline,
@@ -98,23 +108,20 @@ class Admin:
             "output": instructions.output,
             **instructions.timeouts,
         }
-        await self._call("PUT", address, "/spec", job=job, namespace=namespace, body=spec)
-        with contextlib.suppress(Unknown):  # an earlier version, in which no silo has settings of its own
-            await self._call("PUT", address, "/settings", job=job, namespace=namespace, body=instructions.settings)
-        with contextlib.suppress(Unknown):  # an earlier version, which waits only for gatherSeconds
-            await self._call(
-                "PUT", address, "/starting", job=job, namespace=namespace, body=sorted(instructions.starting)
-            )
-        await self._call("PUT", address, "/members", job=job, namespace=namespace, body=sorted(members))
-        with contextlib.suppress(Unknown):  # an earlier version, whose rounds do not wait for queued silos
-            requeuing = sorted(instructions.requeuing)
-            await self._call("PUT", address, "/requeuing", job=job, namespace=namespace, body=requeuing)
-        with contextlib.suppress(Unknown):  # an earlier version, which does not know of queues
-            await self._call("PUT", address, "/queued", job=job, namespace=namespace, body=sorted(instructions.queued))
-            # This comes last, or a silo that moves between the other two lists would seem to have crashed again.
-            if instructions.crashed:
-                crashed = sorted(instructions.crashed)
-                await self._call("PUT", address, "/crashed", job=job, namespace=namespace, body=crashed)
+        bodies: dict[str, Any] = {
+            "/keys": instructions.keys,
+            "/spec": spec,
+            "/settings": instructions.settings,
+            "/starting": sorted(instructions.starting),
+            "/members": sorted(instructions.members),
+            "/requeuing": sorted(instructions.requeuing),
+            "/queued": sorted(instructions.queued),
+        }
+        # This comes last, or a silo that moves between the other two lists would seem to have crashed again.
+        if instructions.crashed:
+            bodies["/crashed"] = sorted(instructions.crashed)
+        for path, body in bodies.items():
+            await self._call("PUT", address, path, job=job, namespace=namespace, body=body)
 
     async def _call(self, method: str, address: str, path: str, job: str, namespace: str, body: Any = None) -> Any:
         if self._session is None:
@@ -131,6 +138,8 @@ class Admin:
             ) as response:
                 if response.status == 404:
                     raise Unknown(f"the server knows no {path}")
+                if response.status == 405:
+                    raise WrongMethod(f"the server takes no {method} for {path}")
                 if response.status >= 400:
                     raise Unreachable(f"the server answered {response.status} to {path}")
                 return await response.json() if response.status != 204 else None

@@ -9,6 +9,8 @@ from umbel_operator.conditions import seconds
 from umbel_operator.health import DEAF_SECONDS, HEARTBEAT
 from umbel_operator.hub.entrance.certificate import OWNER as ENTRANCE_SERVICE
 from umbel_operator.hub.join import address
+from umbel_operator.hub.planning.participants import named
+from umbel_operator.hub.unsupported import check_versions
 from umbel_operator.joining import is_cluster_name, is_entrance, parse_ip
 from umbel_operator.kube import (
     CONFIG_MAP,
@@ -65,6 +67,7 @@ async def check_from_outside(kube: Kube, namespace: str) -> AsyncIterator[tuple[
     for subject, find_fault in (
         ("a default StorageClass", partial(_storage_fault, kube)),
         ("the entrance, from this machine", partial(_entrance_fault, kube, namespace)),
+        ("the versions of agents and jobs", partial(_versions_fault, kube, namespace)),
     ):
         try:
             yield subject, await find_fault()
@@ -73,6 +76,13 @@ async def check_from_outside(kube: Kube, namespace: str) -> AsyncIterator[tuple[
                 yield subject, f"{NOT_CHECKED}, permission denied; run this as an administrator of the cluster"
             else:
                 yield subject, f"cannot be read: {error}"
+
+
+async def _versions_fault(kube: Kube, namespace: str) -> str:
+    """Raises ApiError."""
+    report = await check_versions(kube, namespace, await kube.list(SILO), await kube.list(FEDERATED_JOB))
+    unknown = [f"{NOT_CHECKED} for lack of a server's log: {named(report.unknown)}"] if report.unknown else []
+    return "; ".join([*report.mismatches, *unknown])
 
 
 async def _storage_fault(kube: Kube) -> str:

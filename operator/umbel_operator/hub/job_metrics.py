@@ -11,7 +11,7 @@ from umbel.common.contracts.failure_report import REASONS
 from umbel.manifest.checks.programs import runs_program
 from umbel.rounds import reasons as rounds
 from umbel.rounds.warnings import SILOS_MISSING
-from umbel.server.curve import Point, curve_of
+from umbel.server.curve import curve_of
 from umbel_operator.conditions import find, is_true, seconds
 from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import Object
@@ -29,7 +29,7 @@ from umbel_operator.metrics import (
     MetricValues,
 )
 
-NOBODYS_FAULT = (rounds.SUSPENDED, rounds.JOB_ENDED, rounds.TOTAL_LOWERED)  # older servers do not mark them as excused
+NOBODYS_FAULT = (rounds.SUSPENDED, rounds.JOB_ENDED, rounds.TOTAL_LOWERED)  # not always marked as excused
 ENDED = (reasons.COMPLETE, reasons.FAILED)
 
 Key = tuple[str, tuple[str, ...]]
@@ -202,7 +202,7 @@ def curve_metrics(jobs: Iterable[Object]) -> Iterator[MetricValues]:
 
 
 def _curve(status: Mapping[str, Any]) -> Iterator[tuple[Key, float]]:
-    for place, point in zip(POINTS, status.get("curve") or _curve_of_history(status), strict=False):
+    for place, point in zip(POINTS, _upgrade_status(status)["curve"], strict=False):
         yield ("fl_federatedjob_curve_round", (place,)), point["round"]
         for measured in RELEASED:
             for name, value in (point.get(measured) or {}).items():
@@ -212,12 +212,14 @@ def _curve(status: Mapping[str, Any]) -> Iterator[tuple[Key, float]]:
                     yield ("fl_federatedjob_curve_metric", (place, measured, name)), value
 
 
-def _curve_of_history(status: Mapping[str, Any]) -> tuple[Point, ...]:
-    """Builds the curve from the rounds in the status, since a server of Umbel 0.2 or earlier reports no curve."""
+def _upgrade_status(status: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Returns a stored status in today's form. A job that ended under 0.2 or earlier has rounds, but no curve."""
+    if status.get("curve"):
+        return status
     records = []
     for entry in status.get("history") or ():
         record = {"round": entry["round"]}
         for metric in entry.get("metrics") or ():
             record.setdefault(metric["phase"], {})[metric["name"]] = metric["value"]
         records.append(record)
-    return curve_of(records)
+    return {**status, "curve": curve_of(records)}

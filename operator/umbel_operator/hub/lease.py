@@ -31,7 +31,6 @@ from umbel_operator.kube.kubeconfig import AccessError
 BEAT_SECONDS = 5.0
 WRITE_SECONDS = 15.0  # after a renewal; the rest of the Lease's duration is for writes that are on their way
 LEASE_SECONDS = 20
-LONGEST_SECONDS = 30  # operators of 0.5 and earlier declare 120 s, and renew every 20 s
 SELECTOR = f"{names.COMPONENT}=operator"
 
 
@@ -103,7 +102,7 @@ class OperatorLease:
         return BEAT_SECONDS if is_written else BEAT_SECONDS / 10
 
     def _seconds_left(self, spec: Object) -> float:
-        duration = min(spec.get("leaseDurationSeconds") or 0, LONGEST_SECONDS)
+        duration = spec.get("leaseDurationSeconds") or 0
         renewed = seconds(spec["renewTime"]) if spec.get("renewTime") else 0.0
         return float(min(duration, renewed + duration - self._kube.now()))
 

@@ -110,12 +110,10 @@ class RetainedVolume:
     Attributes:
         claim: The metadata of the volume's claim, or None if there is no such volume.
         used_by: The kind and name of what is left of the job's server, or "" once the server is gone.
-        forbidden: Whether the operator lacks the permission to list claims.
     """
 
     claim: Object | None = None
     used_by: str = ""
-    forbidden: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,7 +174,6 @@ class ServerInstructions:
         settings: The `config` of each silo that has one, by the silo's name.
         keys: See `pinned_keys`.
         starting: The members for whose clients round 1 waits.
-        timeouts: Empty if the server accepts no timeouts.
         requeuing: The members whose clients are between two allocations, but not in the queue itself.
         crashed: The members whose clients have failed. No round stays open while such a client is queued again.
     """

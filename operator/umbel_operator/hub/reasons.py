@@ -39,11 +39,10 @@ WAITING_FOR_APPROVAL: Final = "WaitingForApproval"
 WAITING_FOR_TURN: Final = "WaitingForTurn"  # also an agent's reason, while its silo runs maxClients other clients
 WAITS: Final = (WAITING_FOR_APPROVAL, WAITING_FOR_TURN)  # also reasons of Admitted, ServerReady and SilosReady
 TOO_FEW_SILOS: Final = "TooFewSilos"  # the job's selector does not match enough silos
-VERSION_MISMATCH: Final = "VersionMismatch"  # also a reason of SpecAccepted and of ServerReady
+VERSION_MISMATCH: Final = "VersionMismatch"  # also a reason of Admitted, SpecAccepted and ServerReady
 WRITE_REFUSED: Final = "WriteRefused"  # the API server refuses one of the job's objects
 
 # Reasons of SpecAccepted, besides InvalidSpec and VersionMismatch.
-SERVER_TOO_OLD: Final = "ServerTooOld"  # it cannot apply an edit
 JOB_ENDED: Final = "JobEnded"  # the edit came after the job's end
 DEADLINE_NOT_APPROVED: Final = "DeadlineNotApproved"  # some silos allow only the earlier activeDeadlineSeconds
 

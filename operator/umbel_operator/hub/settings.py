@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from importlib.metadata import version as installed_version
 from typing import Any
 
 
@@ -63,6 +64,7 @@ class HubSettings:
         submitters_checked: Whether an admission policy keeps authors from forging a job's `names.SUBMITTER`.
         entrance: The entrance's URL, wss://host[:port], or "" if the hub has no entrance.
         common_labels: The labels of all objects that the operator creates.
+        version: The operator's own version.
     """
 
     namespace: str = "umbel-system"
@@ -75,6 +77,7 @@ class HubSettings:
     common_labels: Mapping[str, str] = field(default_factory=dict)
     tracing: TracingSettings | None = None
     servers: ServerSettings = field(default_factory=ServerSettings)
+    version: str = field(default_factory=lambda: installed_version("umbel-operator"))
 
 
 @dataclass(frozen=True, slots=True)

@@ -377,13 +377,22 @@ class Kube:
             return json.loads(text)
 
     async def read_log(
-        self, pod: str, container: str, namespace: str, *, since_seconds: int | None = None, since_time: str = ""
+        self,
+        pod: str,
+        container: str,
+        namespace: str,
+        *,
+        since_seconds: int | None = None,
+        since_time: str = "",
+        limit_bytes: int = 0,
     ) -> AsyncIterator[bytes]:
         """Yields a container's log in blocks, or only its last ``since_seconds``. With ``since_time``, it begins there,
         and each line begins with its own time. Raises ApiError."""
         params = {"container": container, **({"sinceTime": since_time, "timestamps": "true"} if since_time else {})}
         if since_seconds is not None:
             params["sinceSeconds"] = str(since_seconds)
+        if limit_bytes:
+            params["limitBytes"] = str(limit_bytes)
         within = aiohttp.ClientTimeout(total=CALL_SECONDS)
         try:
             async with self._connection.call("GET", f"{POD.path(namespace, pod)}/log", params, within=within) as answer:

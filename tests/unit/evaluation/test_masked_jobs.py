@@ -15,8 +15,6 @@ from umbel.secure_aggregation.training import mask_evaluation
 from umbel.wire import umbel_pb2 as pb
 from umbel_operator.agent.approval_page.disclosure import leaving, limits
 from umbel_operator.agent.values.request import request_of
-from umbel_operator.hub.planning.agent_needs import agent_too_old, list_agent_needs
-from umbel_operator.hub.planning.versions import image_too_old
 
 from .releasing import make_job
 
@@ -77,13 +75,6 @@ def test_all_silos_sign_the_same_terms_with_the_arguments():
 def test_a_silo_refuses_subgroups_that_it_has_not_approved():
     welcome = pb.Welcome(subgroups={"sex": pb.Names(names=["female"])})
     assert Protection().disagreement(welcome) == "spec.results.subgroups"
-
-
-def test_earlier_releases_wait_only_for_the_new_features():
-    assert "upgrade it to 0.9" in agent_too_old("0.8.0", list_agent_needs(JOB))
-    assert not agent_too_old("0.8.0", list_agent_needs(make_job(3)))
-    refusal = "spec.privacy.secureAggregation: does not work with these silos, as nothing would be masked; remove it"
-    assert "does not know secure aggregation in an evaluation job" in image_too_old(refusal)
 
 
 def test_the_data_owner_is_told_about_scores_and_subgroups_but_not_updates():

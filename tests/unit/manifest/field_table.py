@@ -22,8 +22,7 @@ class Row:
 
     ``beside``: the other fields that both jobs need, by their paths. ``along``: those that only the new job needs.
     ``state``: stored state depends on the field, so that a job does not resume with the other value.
-    ``terms``: see ASKED and COVERED. ``agent``: the first release whose agent follows the new value, if the old one
-    needs only an earlier one. ``client``: the features that a client then has to announce in addition.
+    ``terms``: see ASKED and COVERED. ``client``: the features that a client then has to announce in addition.
     """
 
     new: Any
@@ -32,7 +31,6 @@ class Row:
     along: Mapping[str, Any] = field(default_factory=dict)
     state: bool = False
     terms: Literal["asked", "covered", ""] = ""
-    agent: tuple[int, int] | None = None
     client: frozenset[str] | set[str] = frozenset()
 
 
@@ -60,15 +58,14 @@ ROWS: dict[str, Row] = {
     "app.script": Row("other.py", "train.py", SCRIPT | MASKS, terms=COVERED),
     "app.args": Row(["--fast"], beside=SCRIPT | MASKS, terms=COVERED),
     "app.sample": Row("sample.csv", beside=SCRIPT),
-    "app.program": Row("questions:program", terms=ASKED, agent=(0, 2)),
+    "app.program": Row("questions:program", terms=ASKED),
     "app.config": Row(
         {"rate": 1},
         beside=SCRIPT | {"app.args": []},
         along={"app.args": ["{rate}"]},
         terms=COVERED,
-        agent=(0, 5),
     ),
-    "app.keepFiles": Row(True, agent=(0, 7), client={features.KEEPS_FILES}),
+    "app.keepFiles": Row(True, client={features.KEEPS_FILES}),
     "analysis.columns": Row({"weight": {}}, {"age": {}}, ANALYSIS, terms=COVERED),
     "analysis.steps": Row([{"describe": {"columns": ["age"]}}], [{"describe": {}}], ANALYSIS, terms=COVERED),
     "analysis.digits": Row(2, beside=ANALYSIS, terms=COVERED),
@@ -78,14 +75,14 @@ ROWS: dict[str, Row] = {
     "data.features": Row(["weight"], ["age"], TABLE, state=True, terms=COVERED),
     "data.classes": Row(["yes", "no"], ["no", "yes"], TABLE, state=True, terms=COVERED),
     # Stored state depends on a preparation's result, which differs if its settings do.
-    "prepare.scaling": Row(True, beside=TABLE, state=True, terms=ASKED, agent=(0, 2)),
+    "prepare.scaling": Row(True, beside=TABLE, state=True, terms=ASKED),
     "prepare.classCounts": Row("label", beside=PREPARED, terms=COVERED),
     "prepare.vocabulary.candidates": Row(["a", "b"], ["a", "c"], VOCABULARY, terms=COVERED),
     "prepare.vocabulary.size": Row(2, 1, VOCABULARY, terms=COVERED),
     "prepare.file": Row("other.csv", beside=PREPARED, terms=COVERED),
     "prepare.program": Row("other:program", "first:program", OWN_PREPARATION, terms=COVERED),
     "prepare.client": Row("other:client", "first:client", OWN_PREPARATION, terms=COVERED),
-    "prepare.analysis": Row(True, along={"analysis": ANALYSIS["analysis"]}, state=True, terms=ASKED, agent=(0, 2)),
+    "prepare.analysis": Row(True, along={"analysis": ANALYSIS["analysis"]}, state=True, terms=ASKED),
     "prepare.fromModel": Row(True, beside={"continueFrom": "earlier"}, state=True, terms=ASKED),
     "seed": Row(1, terms=COVERED),
     "model.initial.from": Row("Checkpoint", along={"model.initial.uri": "/model"}),
@@ -95,7 +92,7 @@ ROWS: dict[str, Row] = {
     "model.output.uri": Row("s3://bucket/model"),
     "model.credentialsSecret": Row("login", beside={"model.output.uri": "s3://bucket/model"}),
     "model.retain": Row(False, True, {"model.output.uri": "s3://models/m"}),
-    "continueFrom": Row("earlier", agent=(0, 2)),
+    "continueFrom": Row("earlier"),
     "strategy.name": Row(
         "SCAFFOLD",
         along={"strategy.parameters": {"clientLearningRate": 0.1}},
@@ -137,14 +134,13 @@ ROWS: dict[str, Row] = {
     "privacy.allowSmallCohort": Row(True),
     "privacy.allowIndividualRelease": Row(True),
     "privacy.secureAggregation": Row(
-        "Everyone", terms=ASKED, agent=(0, 2), client={features.SECURE_AGGREGATION, features.CARRIES, features.CENSUS}
+        "Everyone", terms=ASKED, client={features.SECURE_AGGREGATION, features.CARRIES, features.CENSUS}
     ),
     "privacy.differentialPrivacy.unit": Row(
         "Example",
         along=NOISE,
         state=True,
         terms=ASKED,
-        agent=(0, 2),
         client={features.EXAMPLE_PRIVACY, features.FREE_REPEATS},
     ),
     "privacy.differentialPrivacy.epsilon": Row(2, 1, NOISE, state=True, terms=COVERED),
@@ -154,15 +150,14 @@ ROWS: dict[str, Row] = {
     "privacy.differentialPrivacy.maxParticipations": Row(
         2, beside=MEMBER_NOISE, state=True, terms=COVERED, client={features.COUNTS_PARTICIPATIONS}
     ),
-    "results.bySilo": Row(True, terms=ASKED, agent=(0, 2), client={features.BY_SILO}),
+    "results.bySilo": Row(True, terms=ASKED, client={features.BY_SILO}),
     "results.subgroups": Row(
         {"sex": ["female", "male"]},
         beside={"rounds.total": 0, "silos": [{"name": name, "dataset": "d", "role": "Evaluate"} for name in SILOS]},
         terms=COVERED,
-        agent=(0, 9),
         client={features.EVALUATION_JOB},
     ),
-    "results.compareWith": Row(["BestAlone"], beside=ACCURACY, terms=ASKED, agent=(0, 8)),
+    "results.compareWith": Row(["BestAlone"], beside=ACCURACY, terms=ASKED),
     "limits.maxExamples": Row(1000, terms=COVERED),
     "limits.maxAbs": Row(7, terms=COVERED),
     "compression.updates": Row("Int4", client={features.INT4}),
@@ -172,9 +167,7 @@ ROWS: dict[str, Row] = {
     "tracking.tensorboard": Row("s3://bucket/events"),
     "silos[].name": Row("other", SILOS[0], MASKS, terms=COVERED),
     "silos[].dataset": Row("other", "rows"),
-    "silos[].role": Row(
-        "Evaluate", along={"results.bySilo": True}, state=True, terms=ASKED, agent=(0, 2), client={features.BY_SILO}
-    ),
+    "silos[].role": Row("Evaluate", along={"results.bySilo": True}, state=True, terms=ASKED, client={features.BY_SILO}),
     "silos[].config": Row({"rate": 1}, beside=MASKS, terms=COVERED),
     "silos[].resources": Row({"limits": {"cpu": "2"}}),
     "siloSelector.matchLabels": Row({"a": "c"}, {"a": "b"}, SELECTOR),
@@ -189,7 +182,7 @@ ROWS: dict[str, Row] = {
     "server.resources.requests": Row({"cpu": "2"}),
     "server.resources.limits": Row({"cpu": "2"}),
     "server.uploadMemory": Row("2Gi"),
-    "server.spool": Row("Encrypted", terms=ASKED, agent=(0, 2)),
+    "server.spool": Row("Encrypted", terms=ASKED),
     "server.imagePullSecrets": Row([{"name": "login"}]),
     "server.checkpoint.size": Row("7Gi"),
     "server.checkpoint.storageClassName": Row("fast"),

@@ -25,7 +25,6 @@ from umbel.server.members.sessions import Sessions
 from umbel.server.telemetry.traffic import Traffic
 from umbel.tensors.layout import Layout
 from umbel.wire import umbel_pb2 as pb
-from umbel_operator.hub.planning.agent_needs import list_agent_needs
 
 ENTRIES = {"silos": "Silo", "metrics": "Metric"}  # the lists whose entries' fields have rows
 ALL_FEATURES = {value for name, value in vars(protocol_features).items() if name.isupper()}
@@ -51,10 +50,6 @@ def without_none(part: Any) -> Any:
         return part
     kept = {name: value for name, inner in part.items() if (value := without_none(inner)) is not None}
     return kept or None
-
-
-def agent_release(job: FederatedJob) -> tuple[int, int] | None:
-    return max((need.release for need in list_agent_needs(job)), default=None)
 
 
 def required_features(job: FederatedJob) -> set[str]:
@@ -86,13 +81,11 @@ def test_the_code_agrees_with_the_row(path: str) -> None:
         "state": bool(changed_since(state_settings(old), new)),
         "in the terms": JobTerms.for_agents(old).text != JobTerms.for_agents(new).text,
         "asks for terms": needs_terms(new) and not needs_terms(old),
-        "agent": agent_release(new) if agent_release(new) != agent_release(old) else None,
         "client": required_features(new) - required_features(old),
     }
     assert found == {
         "state": row.state,
         "in the terms": bool(row.terms),
         "asks for terms": row.terms == ASKED,
-        "agent": row.agent,
         "client": row.client,
     }

@@ -27,7 +27,7 @@ from umbel_operator.agent.values.request import client_of, request_of
 from umbel_operator.cli.at_silo.file_receiver import DamagedStream, FileReceiver
 
 from .agent.silo import site_file
-from .hub.world import SILOS, World
+from .hub.world import World
 
 APP = {"image": "registry.example.org/digits@sha256:" + "0" * 64, "client": "digits:app"}
 SAVED = {"empty": b"", "out/fälle\n1.csv": b"a\n\nb\n", "out/large": bytes(range(256)) * 5000}
@@ -127,15 +127,3 @@ def test_an_approval_covers_the_field_only_if_it_is_set() -> None:
         assert ("keep_files" in request.bound()) == keeps_files
         requests.append(request)
     assert replace(requests[1], keep_files=False).fingerprint == requests[0].fingerprint != requests[1].fingerprint
-
-
-def test_a_silo_with_an_older_agent_waits_for_its_upgrade() -> None:
-    world = World(app={**APP, "keepFiles": True})
-    world.silo("hospital-d", version="0.6.0")
-    world.settle()
-    assert set(world.desired()) == set(SILOS[:3])
-    expected = "hospital-d: VersionMismatch (its agent 0.6.0 is too old for spec.app.keepFiles; upgrade it to 0.7"
-    assert expected in world.condition("SilosReady")["message"]
-    world.silo("hospital-d", version="0.10.0")
-    world.settle()
-    assert set(world.desired()) == set(SILOS)

@@ -80,7 +80,7 @@ FOR_SERVER = {  # by the reason of ServerReady
         "lower spec.server.resources if a quota or a limit rejects them; otherwise ask the hub's administrator"
     ),
     reasons.SCALED_DOWN: "ask the hub's administrator to exclude the job's StatefulSet from downscaling",
-    reasons.VERSION_MISMATCH: "build the image again, delete the job and apply it again",
+    reasons.VERSION_MISMATCH: "build the image again, and apply a new job; spec.continueFrom keeps finished rounds",
     reasons.SERVER_NOT_ANSWERING: "umbel logs {job} shows whether it trains; tell the hub's administrator",
 }
 FOR_OTHER_SERVER_FAULTS = "the job needs its server first; kubectl describe pod {job}-server-0 shows the cause"
@@ -296,7 +296,7 @@ def warnings(job: Object) -> Iterator[str]:
         condition = find(conditions, type_)
         is_in_headline = type_ == reasons.RECONCILED and job_state(job) == reasons.WRITE_REFUSED
         if condition.get("status") == bad and not is_in_headline:
-            # A condition's message may be cut, and an older operator writes only that.
+            # A condition's message may be cut, and the stored status of an old job has only that.
             whole = status.get("warnings") if type_ == reasons.TRAINING_WARNING else None
             yield from map(_printable, whole.values() if whole else condition["message"].splitlines())
     server = find(conditions, reasons.SERVER_READY)

@@ -151,12 +151,7 @@ class ApiReader:
     async def _retained_volume(self, name: str, namespace: str) -> RetainedVolume:
         """Looks for the model volume of the deleted job ``name``, and for a server that may still write to it."""
         selector = f"{names.COMPONENT}=model,{names.JOB}={name}"
-        try:
-            claims = await self._kube.list(PVC, namespace, selector=selector, metadata_only=True)
-        except ApiError as error:
-            if error.status != 403:
-                raise
-            return RetainedVolume(forbidden=True)
+        claims = await self._kube.list(PVC, namespace, selector=selector, metadata_only=True)
         claim = earlier_job.newest_volume(name, [item["metadata"] for item in claims])
         if claim is None:
             return RetainedVolume()
@@ -218,12 +213,7 @@ class ApiReader:
         meta = job["metadata"]
         about = {"involvedObject.kind": "StatefulSet", "involvedObject.name": names.server(meta["name"])}
         wanted = ",".join(f"{field}={value}" for field, value in {**about, "reason": "FailedCreate"}.items())
-        try:
-            response = await self._kube.request("GET", EVENT.path(meta["namespace"]), params={"fieldSelector": wanted})
-        except ApiError as error:
-            if error.status != 403:
-                raise
-            return ""  # a chart of an earlier version does not let the operator read Events
+        response = await self._kube.request("GET", EVENT.path(meta["namespace"]), params={"fieldSelector": wanted})
         events = [event for event in response["items"] if _event_time(event) >= meta.get("creationTimestamp", "")]
         last = max(events, key=_event_time, default={"message": ""})
         return str(last["message"]).rpartition(" error: ")[2]

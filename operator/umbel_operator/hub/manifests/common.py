@@ -67,12 +67,12 @@ def meta(job: JobIdentity, name: str, *, owned: bool = True, **more: Any) -> Obj
 def resolved_manifest(job: FederatedJob) -> str:
     """Returns the manifest that the server reads, with all defaults and without the API server's own fields.
 
-    A server of an earlier version refuses fields that it does not know. A new job makes use of that: it records the
-    release of its defaults in a field that no server before 0.11 knows, so that it never runs with older defaults.
+    A server refuses fields that it does not know. A new job makes use of that: it records the release of its defaults
+    in a field that no server before 0.11 knows, so that it never runs with older defaults.
 
-    An earlier job keeps its bytes. So a `loss` that the job does not declare is left out, as every server adds it. So
-    are the empty `config` of a silo, the usual mode and transport, unused compression and bias correction, and what
-    only the operator needs to know about approvals and the Service.
+    A job that began under 0.10 keeps its bytes, so this leaves out what that release left out: a `loss` that the job
+    does not declare, the empty `config` of a silo, the usual mode and transport, unused compression and bias
+    correction, and what only the operator needs to know about approvals and the Service.
     """
     spec = job.spec.model_dump(mode="json", by_alias=True, exclude_none=True)
     if not is_new(job):

@@ -57,28 +57,6 @@ def stateful_set(job: JobIdentity, spec: FederatedJob, settings: HubSettings, re
     }
 
 
-def earlier_stateful_sets(made: Object, manifest: FederatedJob) -> list[Object]:
-    """Returns the StatefulSet as earlier versions made it: with a readiness probe that asks the server, and before
-    that also without defaults for the resources that a job leaves open."""
-    probe = {"httpGet": {"path": "/healthz", "port": PLAIN}, "periodSeconds": 2, "timeoutSeconds": 5}
-    probed = _with_container_fields(made, {"readinessProbe": probe})
-    declared = manifest.spec.server.resources.model_dump(mode="json", exclude_defaults=True)
-    if not declared:
-        return [probed]
-    resources = {
-        "requests": declared.get("requests", {}),
-        "limits": {**DEFAULT_RESOURCES["limits"], **declared.get("limits", {})},
-    }
-    return [probed, _with_container_fields(probed, {"resources": resources})]
-
-
-def _with_container_fields(made: Object, fields: Object) -> Object:
-    template = made["spec"]["template"]
-    (container,) = template["spec"]["containers"]
-    pod = {**template["spec"], "containers": [{**container, **fields}]}
-    return {**made, "spec": {**made["spec"], "template": {**template, "spec": pod}}}
-
-
 def with_earlier_job(made: Object, name: str, uid: str) -> Object:
     """Lets the server of a StatefulSet read the model volume of the job that it continues."""
     made = copy.deepcopy(made)
@@ -86,7 +64,6 @@ def with_earlier_job(made: Object, name: str, uid: str) -> Object:
     (container,) = pod["containers"]
     pod["volumes"].append({"name": "earlier", "persistentVolumeClaim": {"claimName": names.model_volume(name, uid)}})
     container["volumeMounts"].append({"name": "earlier", "mountPath": "/earlier", "readOnly": True})
-    # No options, so that an image that is too old names the manifest's field that it does not know.
     container["env"] += [{"name": k, "value": v} for k, v in ((STATE_VARIABLE, "/earlier/job"), (JOB_VARIABLE, uid))]
     return made
 

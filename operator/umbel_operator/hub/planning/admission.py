@@ -16,16 +16,17 @@ from umbel.job import FederatedJob
 from umbel.job import Silo as Participant
 from umbel.rounds.reasons import PREPARING
 from umbel_operator import names
-from umbel_operator.conditions import Condition, find, seconds, timestamp
+from umbel_operator.conditions import Condition, find, is_true, seconds, timestamp
 from umbel_operator.hub import reasons
 from umbel_operator.hub.job_queue import ANYTHING, CLIENT_SLOT, Request, Turn
 from umbel_operator.hub.observed import Object, Observed, SiloState
 from umbel_operator.hub.planning import server_pod
-from umbel_operator.hub.planning.job_stage import JobStage, has_begun, is_training, waits_for_queued_silos
+from umbel_operator.hub.planning.job_stage import JobStage, is_training, waits_for_queued_silos
 from umbel_operator.hub.planning.needed_silos import counting, denials, needed
 from umbel_operator.hub.planning.participants import SiloStatus, named
 from umbel_operator.hub.planning.queued_silos import queued_or_requeuing, queued_silos
 from umbel_operator.hub.planning.turns import next_turn
+from umbel_operator.hub.planning.versions import refuse_old_server
 
 ANSWER_SECONDS = 120.0  # how long a live agent may take to say whether a job needs an approval
 BEFORE_PLACEMENT = (reasons.NO_REPORT, "WaitingForCertificate", "WaitingForServer", "Suspended", "Pending")
@@ -39,7 +40,7 @@ class JobAdmission:
 
     Attributes:
         condition: The job's condition Admitted.
-        turn: The job's position in the hub's queue, or None while the job waits for approvals.
+        turn: The job's position in the hub's queue, or None while the job waits for approvals, or is refused.
         certificates: Whether the job's silos get their certificates.
         until: The Unix time at which the decision may change without any other event.
     """
@@ -51,7 +52,7 @@ class JobAdmission:
 
     @property
     def waits(self) -> bool:
-        return self.condition.reason in reasons.WAITS
+        return self.condition.reason in (*reasons.WAITS, reasons.VERSION_MISMATCH)
 
     @property
     def may_train(self) -> bool:
@@ -78,6 +79,8 @@ def admission(
         turn = Turn(replace(request, trains=True), "Admitted") if holds_silos else None
         return JobAdmission(Condition(reasons.ADMITTED, "True", reasons.ADMITTED), turn, True)
     certified = request.admitted or any(client["spec"].get("certificate") for client in clients.values())
+    if refusal := refuse_old_server(obj, observed.server):
+        return JobAdmission(refusal, None, certified)
     waiting = _await_approvals(
         job, silos, quorum=quorum, clients=clients, request=request, certified=certified, now=now
     )
@@ -104,6 +107,7 @@ def while_waiting(stage: JobStage, verdict: JobAdmission | None, obj: Object, ob
     # A new job's server starts once, so that a wrong image is found before anybody approves it.
     server = find((obj.get("status") or {}).get("conditions"), reasons.SERVER_READY)
     untried = server.get("status") != "True" and server.get("reason") not in (*reasons.WAITS, reasons.SUSPENDED)
+    untried = untried and verdict.condition.reason != reasons.VERSION_MISMATCH
     starts_server = untried and observed.server.status is None and verdict.turn is None and not verdict.certificates
     return JobStage(None, None, starts_server, "Suspended", waits=verdict.condition)
 
@@ -216,7 +220,7 @@ def _request(obj: Object, job: FederatedJob, silos: list[SiloStatus], observed: 
         lacks={name: _lacks(silo.lacks, needs[name]) for name, silo in members.items() if silo.lacks},
         unclear=frozenset(name for name, silo in members.items() if silo.lacks is None),
         starting=frozenset(name for name, silo in members.items() if silo.reason in BEFORE_PLACEMENT),
-        admitted=_was_admitted(obj, observed),
+        admitted=_was_admitted(obj),
         begun=bool((status.get("round") or {}).get("number")),
         trains=trains,
         queued=waits_for_queue or ready < quorum <= ready + len(returning),
@@ -239,7 +243,7 @@ def _trains(obj: Object, observed: Observed) -> bool:
         is_preparing = (observed.server.status or {}).get("reason") == PREPARING
         return is_preparing or (is_training(observed.server) and not waits_for_queued_silos(observed.server))
     before = observed.queue.turns.get(names.job_uid(obj))
-    return before.request.trains if before is not None else _was_admitted(obj, observed)
+    return before.request.trains if before is not None else _was_admitted(obj)
 
 
 def _round_waits_for_queue(obj: Object, observed: Observed) -> bool:
@@ -250,16 +254,8 @@ def _round_waits_for_queue(obj: Object, observed: Observed) -> bool:
     return before is not None and before.request.queued and not before.request.trains
 
 
-def _was_admitted(obj: Object, observed: Observed) -> bool:
-    """Whether the job's status shows that it was admitted.
-
-    A job that an earlier release has started has no condition Admitted, and keeps running.
-    """
-    conditions = (obj.get("status") or {}).get("conditions")
-    admitted = find(conditions, reasons.ADMITTED)
-    if admitted:
-        return bool(admitted["status"] == "True")
-    return find(conditions, reasons.PROGRESSING).get("status") == "True" and has_begun(obj, observed)
+def _was_admitted(obj: Object) -> bool:
+    return is_true((obj.get("status") or {}).get("conditions"), reasons.ADMITTED)
 
 
 def _needs(participant: Participant, site: SiloState) -> frozenset[str]:

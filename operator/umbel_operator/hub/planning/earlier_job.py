@@ -60,9 +60,6 @@ def _await_volume(job: FederatedJob, retained: RetainedVolume, awaited_uid: str 
     """Like `awaited`, for a job that does not exist. Its spec is gone, so only the server can check compatibility."""
     name = job.spec.continue_from
     missing = f"{FIELD}: namespace {job.metadata.namespace} has no job {name}"
-    if retained.forbidden:
-        remedy = "ask the hub's administrator to grant it `list` on persistentvolumeclaims, as the current chart does"
-        return f"{missing}, and the operator is not allowed to look for its volume; {remedy}"
     no_model = f"job {name} was deleted without leaving a volume with a model"
     if retained.claim is None and awaited_uid:
         raise JobError([Fault(FIELD, no_model, "start a new job without it")])

@@ -55,7 +55,7 @@ class JobStage:
         started: The Unix time since which the job has been active. None while the job is suspended or waits.
         clients: The state that the silos are told to put their clients in.
         again: The seconds after which the stage may change without any other event.
-        waits: The condition Admitted of a job that waits for an approval or for its turn.
+        waits: The condition Admitted of a job that waits for an approval, for its turn, or for another image.
     """
 
     outcome: JobOutcome | None
@@ -64,6 +64,11 @@ class JobStage:
     clients: Literal["Running", "Suspended", "Finished"]
     again: float | None = None
     waits: Condition | None = None
+
+    @property
+    def refusal(self) -> Condition | None:
+        """The condition Admitted of a job whose server is of an unsupported release."""
+        return self.waits if self.waits is not None and self.waits.reason == reasons.VERSION_MISMATCH else None
 
 
 def job_stage(
@@ -165,8 +170,8 @@ def _longest_standstill(job: FederatedJob, status: Object) -> float | None:
         return None
     if status["reason"] == EXTENDED:
         return longest_round_seconds(spec)
-    # The upload of the final model may take any time. Older servers do not tell it from the release of a round.
-    if status["phase"] == "Releasing" and status.get("copying", spec.tracking is not None or spec.model.output.uri):
+    # The upload of the final model may take any time.
+    if status["phase"] == "Releasing" and status.get("copying"):
         return None
     # A program's question and the computing after it have a timeout each.
     steps = 2 if spec.app.program is not None else 1
@@ -279,7 +284,7 @@ def lingers(outcome: JobOutcome, obj: Object, observed: Observed, pod: PodState,
         return recorded_outcome(obj.get("status") or {}) is None
     if until is not None and now < until:  # also without a pod, which the StatefulSet creates again
         return True
-    # An older server exits instead. After a crash, the pod also shows an earlier end, which does not count.
+    # A server that was not asked to stay exits. After a crash, the pod also shows an earlier end, which does not count.
     has_ended = pod.ended is not None and pod.ended >= int(outcome.at)
     limit = LINGER_SECONDS
     if outcome.type == job_states.COMPLETE:

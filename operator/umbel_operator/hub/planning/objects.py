@@ -10,7 +10,7 @@ from umbel.privacy.terms import JobTerms, needs_terms
 from umbel.rounds.reasons import WAITING_FOR_LEDGERS
 from umbel_operator import names
 from umbel_operator.conditions import seconds, timestamp
-from umbel_operator.digest import same, stamped, unless_made_earlier
+from umbel_operator.digest import same, stamped
 from umbel_operator.hub import reasons
 from umbel_operator.hub.manifests import client, pod, server
 from umbel_operator.hub.manifests.common import resolved_manifest
@@ -20,7 +20,6 @@ from umbel_operator.hub.planning.endpoint import server_address
 from umbel_operator.hub.planning.labels import add_common_labels, has_common_labels
 from umbel_operator.hub.planning.plan import Action, Apply, Delete, Orphan, RecordEvent
 from umbel_operator.hub.planning.server_pod import NODE_LOST_SECONDS
-from umbel_operator.hub.planning.timeouts import job_for_config_map
 from umbel_operator.hub.planning.view import JobView
 from umbel_operator.hub.planning.waking import pause_to_wake
 from umbel_operator.hub.settings import HubSettings
@@ -95,7 +94,7 @@ def _server_objects(view: JobView) -> Iterator[Object]:
     yield server.admin_service(identity)
     yield server.network_policy(identity, job, view.settings)
     yield server.service_account(identity)
-    yield server.config_map(identity, resolved_manifest(job_for_config_map(view)))
+    yield server.config_map(identity, resolved_manifest(job))
     if observed.tls is not None:
         yield server.tls_secret(identity, observed.tls)
     stateful_set = pod.stateful_set(identity, job, view.settings, int(view.stage.server_runs))
@@ -103,8 +102,7 @@ def _server_objects(view: JobView) -> Iterator[Object]:
     if earlier and earlier_job.is_mounted(view.obj, observed):
         stateful_set = pod.with_earlier_job(stateful_set, earlier["name"], earlier["uid"])
         if job.spec.pool:
-            beside = pod.beside_earlier_server(stateful_set, earlier["uid"])
-            stateful_set = unless_made_earlier(beside, stateful_set, _live(view, stateful_set))
+            stateful_set = pod.beside_earlier_server(stateful_set, earlier["uid"])
     annotations = {
         **_reader_annotations(stateful_set["spec"]["template"]["spec"], view.settings),
         names.TOTAL: str(job.spec.round_cap or 0),
@@ -112,8 +110,6 @@ def _server_objects(view: JobView) -> Iterator[Object]:
     volume = server.volume(identity, job, {**annotations, **_outcome_annotations(view)})
     if not ended or key(volume) in observed.objects:  # a volume that was removed after the job's end is not made again
         yield volume
-    for earlier_form in pod.earlier_stateful_sets(stateful_set, job):
-        stateful_set = unless_made_earlier(stateful_set, earlier_form, _live(view, stateful_set))
     yield stateful_set
     yield from server.tls_routes(identity, job, observed.route_version)
 
@@ -164,7 +160,7 @@ def _clients(view: JobView) -> Iterator[Object]:
         name = view.client(silo.participant.name)
         if view.stage.outcome is not None and name not in view.observed.clients:
             continue
-        if silo.reason == reasons.SILO_SUSPENDED:
+        if silo.reason in (reasons.SILO_SUSPENDED, reasons.VERSION_MISMATCH):
             desired = "Suspended"
         elif turn is not None and turn.stage in ("Blocked", "Waiting") and turn.runs_in(silo.participant.name):
             desired = "Running"  # the job waits, but this client has to keep its place in the silo's scheduler
@@ -182,7 +178,7 @@ def _clients(view: JobView) -> Iterator[Object]:
             inside=server_address(view.observed.objects, view.obj) if view.settings.entrance else None,
             bundle=view.observed.bundle,
             certificate=view.observed.certificates.get(name) if _is_certified(view, name) else None,
-            waiting=waits.reason.removeprefix("WaitingFor") if waits else "",
+            waiting=waits.reason.removeprefix("WaitingFor") if waits and waits.reason in reasons.WAITS else "",
             terms=terms.for_silo(silo.participant.name).text if terms else "",
             preflight=_puts_off_debits(view),
             continues=earlier_job.recorded(view.obj),

@@ -22,10 +22,10 @@ from umbel_operator.conditions import find
 from umbel_operator.hub import reasons
 from umbel_operator.hub.job_queue import CLIENT_SLOT
 from umbel_operator.hub.observed import Object, SiloState
-from umbel_operator.hub.planning.agent_needs import AgentNeed, agent_too_old
+from umbel_operator.hub.planning.versions import find_mismatch
 
 NAMED = 20  # the most silos that one message names
-# Agents give every denial the same reason, because older hubs would take a new one for a refusal by the site file.
+# Agents give every denial the same reason, and tell the kinds apart by their messages.
 DENIALS_BY_MESSAGE = {EARLIER_VERSION_DENIED: reasons.DENIED_EARLIER, CHANGES_REQUESTED: reasons.CHANGES_REQUESTED}
 
 
@@ -151,7 +151,7 @@ def _silo_status(
     elif refused:  # whatever the agent reports, the client cannot connect without a valid certificate
         reason = reasons.CERTIFICATE_REFUSED
         is_ready = False
-    elif ready.get("message") == SNAPSHOT_RUNS:  # agents give it no reason of its own, which older hubs would not await
+    elif ready.get("message") == SNAPSHOT_RUNS:  # agents give it no reason of its own
         reason = TAKING_SNAPSHOT
         is_ready = False
     else:
@@ -178,15 +178,19 @@ def _silo_status(
     )
 
 
-def without_old_agent(status: SiloStatus, silos: Mapping[str, SiloState], needs: Sequence[AgentNeed]) -> SiloStatus:
-    """Lets a silo wait whose agent would ignore or refuse a part of the job."""
+def refuse_unsupported_agent(
+    status: SiloStatus, silos: Mapping[str, SiloState], hub: str, *, has_client: bool
+) -> SiloStatus:
+    """Lets a silo wait whose agent is too old, or newer than the hub.
+
+    It gets no FederatedClient, but keeps one that it has, because an agent deletes a client's state with that object.
+    """
     silo = silos.get(status.participant.name)
-    message = agent_too_old(silo.version, needs) if silo is not None and status.present else ""
+    message = find_mismatch("its agent", silo.version, hub) if silo is not None and status.present else ""
     if not message:
         return status
-    return SiloStatus(
-        status.participant, present=False, member=False, ready=False, reason=reasons.VERSION_MISMATCH, message=message
-    )
+    reason = reasons.VERSION_MISMATCH
+    return SiloStatus(status.participant, present=has_client, member=False, ready=False, reason=reason, message=message)
 
 
 def _conditions(client: Object | None) -> Iterable[Mapping[str, Any]]:

@@ -46,15 +46,14 @@ from umbel_operator.hub.manifests.common import JobIdentity
 from umbel_operator.hub.observed import Object, Observed, ServerInstructions, key
 from umbel_operator.hub.planning import earlier_job, late_edits, objects, server_pod, status
 from umbel_operator.hub.planning.admission import admission, starting_silos, while_waiting
-from umbel_operator.hub.planning.agent_needs import list_agent_needs
 from umbel_operator.hub.planning.endpoint import endpoint
 from umbel_operator.hub.planning.job_stage import APPLY_AGAIN, has_begun, job_stage, lingers, recorded_outcome
 from umbel_operator.hub.planning.objects import is_terminating
 from umbel_operator.hub.planning.participants import (
     SiloStatus,
+    refuse_unsupported_agent,
     selected,
     silo_statuses,
-    without_old_agent,
 )
 from umbel_operator.hub.planning.plan import (
     REST_SECONDS,
@@ -71,7 +70,7 @@ from umbel_operator.hub.planning.queued_silos import crashed_silos, queued_silos
 from umbel_operator.hub.planning.server_pod import NODE_LOST_SECONDS, PodState
 from umbel_operator.hub.planning.status_writes import defaults_of, status_actions
 from umbel_operator.hub.planning.timeouts import timeouts_to_send
-from umbel_operator.hub.planning.versions import operator_too_old
+from umbel_operator.hub.planning.versions import is_old_server, operator_too_old
 from umbel_operator.hub.planning.view import JobView
 from umbel_operator.hub.settings import HubSettings
 
@@ -189,8 +188,10 @@ def _silo_statuses(
         write_failures=write_failures,
         refused=refused,
     )
-    needs = list_agent_needs(job)
-    return [without_old_agent(silo, observed.silos, needs) for silo in statuses]
+    return [
+        refuse_unsupported_agent(silo, observed.silos, settings.version, has_client=silo.participant.name in clients)
+        for silo in statuses
+    ]
 
 
 # ---- the manifest
@@ -384,7 +385,7 @@ def _plan_server_instructions(view: JobView) -> Iterator[InstructServer]:
     answer = view.observed.server.status
     if answer is None or answer["phase"] in job_states.ENDED or answer.get("uid") != view.identity.uid:
         return
-    if view.admission is not None and not view.admission.may_train:
+    if is_old_server(view.observed.server) or (view.admission is not None and not view.admission.may_train):
         return  # a server opens no round before it knows its members
     spec = view.job.spec
     rounds = view.job.spec.rounds

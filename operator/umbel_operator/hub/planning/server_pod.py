@@ -160,6 +160,7 @@ def is_expected(job: Object) -> bool:
     """Whether the job's server is meant to run."""
     status = job.get("status") or {}
     waits = find(status.get("conditions"), reasons.SERVER_READY).get("reason") in reasons.WAITS
+    waits = waits or find(status.get("conditions"), reasons.ADMITTED).get("reason") == reasons.VERSION_MISMATCH
     return job["spec"].get("suspend") is not True and "completionTime" not in status and not waits
 
 

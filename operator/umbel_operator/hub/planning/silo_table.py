@@ -103,7 +103,7 @@ def _current(view: JobView, silo: SiloStatus, server_row: SiloRow) -> dict[str, 
     elif silo.failure is not None and not row.failure and row.rounds != silo_rows.ALL:  # else it has recovered
         row = replace(row, failure=silo.failure.reason, exception=silo.failure.exception)
     if view.stage.outcome is not None and not row.rounds and silo.reason == "ApprovalPending":
-        row = replace(row, rounds=silo_rows.NONE)  # true whatever the server's version
+        row = replace(row, rounds=silo_rows.NONE)
     return row.as_json() | ({"reason": silo.reason[:REASON_CHARACTERS]} if _shows_reason(view, silo, row) else {})
 
 

@@ -45,7 +45,6 @@ from umbel_operator.hub.planning.queued_silos import queued_or_requeuing
 from umbel_operator.hub.planning.refused_clients import explain_refused_clients
 from umbel_operator.hub.planning.server_pod import PodState
 from umbel_operator.hub.planning.silence import ANSWERED_BY, last_answering_process
-from umbel_operator.hub.planning.timeouts import refuse_edits
 from umbel_operator.hub.planning.view import JobView
 from umbel_operator.hub.planning.waiting import causes, only_queued
 from umbel_operator.hub.round_times import is_same_time
@@ -146,14 +145,13 @@ def _with_times(round_: Mapping[str, Any], view: JobView, before: Mapping[str, A
 
 
 def _edits_without_effect(view: JobView) -> list[Condition]:
-    """Returns the condition SpecAccepted if the server, or else a silo, does not follow an edit."""
+    """Returns the condition SpecAccepted if an edit came too late, or a silo does not follow it."""
     if view.late_edits:
         recorded = ((view.obj.get("status") or {}).get("round") or {}).get("number", 0)
         return [late_edits.describe_edits(view.obj, view.late_edits, (view.model or {}).get("round", recorded))]
-    conditions = list(refuse_edits(view))
     waiting = [silo.participant.name for silo in view.silos if silo.has_earlier_deadline]
-    if conditions or not waiting or view.stage.outcome is not None:
-        return conditions
+    if not waiting or view.stage.outcome is not None:
+        return []
     message = (
         f"spec.activeDeadlineSeconds: the longer deadline is not allowed yet in {named(waiting)}; clients there run "
         "until the earlier one, so ask their administrators"
@@ -273,10 +271,8 @@ def announcements(before: Object, after: Object) -> list[RecordEvent]:
             events.append(
                 RecordEvent("Warning" if warning else "Normal", name, condition["message"] or condition["reason"])
             )
-    # An operator of 0.5 has announced its warnings too, and kept them only in the condition.
-    announced = find(old, reasons.TRAINING_WARNING).get("message", "")
     for kind, text in after.get("warnings", {}).items():
-        if kind not in before.get("warnings", {}) and text not in announced:
+        if kind not in before.get("warnings", {}):
             events.append(RecordEvent("Warning", reasons.TRAINING_WARNING, text))
     return events
 
@@ -381,6 +377,8 @@ def _progressing(view: JobView, pod: PodState, waiting: str) -> Condition:
         return Condition(type_, "False", stage.outcome.type, stage.outcome.reason)
     if refusal := explain_refused_clients(view):
         return Condition(type_, "True", reasons.WRITE_REFUSED, refusal)
+    if stage.refusal is not None:
+        return replace(stage.refusal, type=type_)
     if stage.waits is not None:
         return Condition(type_, "True", stage.waits.reason, _too_many_denials(view) or stage.waits.message)
     if stage.clients == "Suspended":
@@ -452,7 +450,7 @@ def _describe_absence(view: JobView, answer: Mapping[str, Any]) -> str:
 
 
 def _why_stopped(stage: JobStage) -> str:
-    if stage.waits is not None:
+    if stage.waits is not None and stage.refusal is None:
         return stage.waits.reason
     return reasons.SUSPENDED if stage.clients == "Suspended" else reasons.ENDED
 
@@ -466,6 +464,8 @@ def _server_ready(view: JobView, pod: PodState) -> Condition:
     type_ = reasons.SERVER_READY
     stage = view.stage
     server = view.observed.server
+    if stage.refusal is not None:
+        return replace(stage.refusal, type=type_)
     if not stage.server_runs:
         return Condition(type_, "False", _why_stopped(stage), "it is scaled to zero")
     if server.status is not None:

@@ -50,7 +50,6 @@ def failure_actions(obj: Object, reason: str, message: str, *, refused: bool, no
     current = [Condition(reasons.RECONCILED, "False", reason, message)]
     outcome = recorded_outcome(before)
     if refused and outcome is None:
-        # The status stays, because `admission` reads from it whether a job of an earlier release was admitted.
         progressing = find(old, reasons.PROGRESSING).get("status", "False")
         current.append(Condition(reasons.PROGRESSING, progressing, reasons.WRITE_REFUSED, message))
     if refused and (outcome is None or outcome.type != reasons.FAILED):

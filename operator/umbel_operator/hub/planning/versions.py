@@ -1,44 +1,67 @@
-"""Recognizes faults that come from parts of different versions. Such a job waits and does not fail. Pure."""
+"""Recognizes parts of releases that do not work together. Such a job or silo waits and does not fail. Pure."""
 
 from __future__ import annotations
 
 import re
 
+from umbel.common.contracts.releases import OLDEST_SUPPORTED, is_newer, is_too_old, minor_release
 from umbel.manifest.changes import DEFAULTS
 from umbel.manifest.fields.job import DEFAULTS_RELEASE
+from umbel_operator.conditions import Condition, find
+from umbel_operator.hub import reasons
+from umbel_operator.hub.observed import Object, ServerAnswer
 
 UNKNOWN_FIELD = re.compile(r"(spec\.\S+): unknown field")
 # How a server before 0.11 refuses every new job; see `resolved_manifest`.
 UNKNOWN_DEFAULTS = re.compile(rf"(?<![\w.]){DEFAULTS}: unknown field")
-UNKNOWN_BASELINE = re.compile(r"(spec\.results\.compareWith)\[\d+\]: is '(\w+)', not one of")
-# How a server before 0.5 refuses the values that select the default steps of FedNova and q-FedAvg.
-UNKNOWN_STEP = re.compile(r"(spec\.strategy\.parameters\.(?:cap|clientLearningRate)): 0(?:\.0)? is ")
-# How a server before 0.9 refuses an evaluation job with masks.
-NO_MASKED_EVALUATION = re.compile(r"as nothing would be masked|whose metrics are not masked")
+
+
+def find_mismatch(peer: str, version: str, hub: str) -> str:
+    """Returns why a peer of this version does not work with the hub, or "". One that has reported no version passes."""
+    if version and is_too_old(version):
+        return f"{peer} has Umbel {version}, and needs {OLDEST_SUPPORTED} or newer"
+    if is_newer(version, than=hub):
+        major, minor = minor_release(version)
+        return f"{peer} has Umbel {version}, and needs a hub of {major}.{minor} or newer, but the hub has {hub}"
+    return ""
+
+
+def is_old_server(server: ServerAnswer) -> bool:
+    version = (server.status or {}).get("version")
+    return version is not None and is_too_old(version)
+
+
+def refuse_old_server(obj: Object, server: ServerAnswer) -> Condition | None:
+    """Returns the condition Admitted of a job whose server is of an unsupported release, and None for any other.
+
+    The refusal stops the server, so only the job's status remembers it. A suspension removes that condition, and
+    the server is asked again when the job is resumed.
+    """
+    if server.status is None:
+        before = find((obj.get("status") or {}).get("conditions"), reasons.ADMITTED)
+        message = before["message"] if before.get("reason") == reasons.VERSION_MISMATCH else ""
+    elif is_old_server(server):
+        message = (
+            f"the server in spec.app.image has Umbel {server.status['version']}, and needs {OLDEST_SUPPORTED} or "
+            "newer; the job keeps its rounds, so rebuild the image, and continue in a new job with spec.continueFrom"
+        )
+    else:
+        message = ""
+    return Condition(reasons.ADMITTED, "False", reasons.VERSION_MISMATCH, message) if message else None
 
 
 def operator_too_old(faults: str) -> str:
     """Returns a message if the operator's faults of a manifest name unknown fields, else "". The API server removes
     fields that its definitions do not have, so these cannot be typos."""
-    fields = _unknown_fields(faults)
+    fields = ", ".join(UNKNOWN_FIELD.findall(faults))
     remedy = "run the operator's image of the chart's version"
     return fields and f"the operator is older than the CustomResourceDefinitions and does not know {fields}; {remedy}"
 
 
 def image_too_old(faults: str) -> str:
     """Like `operator_too_old`, for the faults of a server, whose manifest the operator has checked."""
-    fields = _unknown_fields(faults)
+    fields = ", ".join(UNKNOWN_FIELD.findall(faults))
     remedy = "build the image on the hub's version of Umbel, and apply the job again"
     if UNKNOWN_DEFAULTS.search(faults):
         return f"Umbel in spec.app.image is older than {DEFAULTS_RELEASE}, which a new job needs; {remedy}"
-    step = UNKNOWN_STEP.search(faults)
-    if NO_MASKED_EVALUATION.search(faults):
-        fields = ", ".join(filter(None, [fields, "secure aggregation in an evaluation job"]))
-    if step:
-        return f"Umbel in spec.app.image is older than the hub and needs {step[1]}; set it, or {remedy}"
     return fields and f"Umbel in spec.app.image is older than the hub and does not know {fields}; {remedy}"
-
-
-def _unknown_fields(faults: str) -> str:
-    baselines = (f"{baseline} in {field}" for field, baseline in UNKNOWN_BASELINE.findall(faults))
-    return ", ".join([*UNKNOWN_FIELD.findall(faults), *baselines])

@@ -71,7 +71,7 @@ MISTAKES: Final = {
         "the job's author must correct spec.silos[].dataset (see `umbel silo list`)",
     ),
     "VersionMismatch": Cause(
-        "the agent of {} is too old for this job", "the silo's administrator must upgrade the agent"
+        "the agent of {} is too old for the hub, or newer than it", "an administrator must upgrade the older of the two"
     ),
     "DeniedEarlier": Cause("an earlier version of the job was denied in {}, and that still applies", LIFT_DENIAL),
     "ChangesRequested": Cause("changes to the job were requested in {}", SUBMIT_CHANGES),

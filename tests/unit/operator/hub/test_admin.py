@@ -1,4 +1,4 @@
-"""What the operator sends to a server, over real TLS, also to a server of an earlier version."""
+"""What the operator sends to a server, over real TLS, and how it finds its version."""
 
 from __future__ import annotations
 
@@ -69,16 +69,19 @@ async def test_all_instructions_arrive(tmp_path: Path) -> None:
         assert listener.heard[-2:] == [QUEUED, ("note_crashed", frozenset({"a"}))]
 
 
-async def test_a_server_of_an_earlier_version_gets_what_it_knows(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(
+    ("reported", "missing", "version"),
+    [({"version": "0.11.2"}, "", "0.11.2"), ({}, "", "0.10"), ({}, "/requeuing", "0.9 or older")],
+)
+async def test_finding_the_version_tells_the_server_nothing(
+    reported: dict[str, str], missing: str, version: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    whole, later = endpoints._routes, ("/settings", "/queued", "/keys", "/starting", "/requeuing")
-    monkeypatch.setattr(endpoints, "_routes", lambda control: [r for r in whole(control) if r.path not in later])
+    whole = endpoints._routes
+    monkeypatch.setattr(endpoints, "_routes", lambda control: [r for r in whole(control) if r.path != missing])
+    monkeypatch.setattr(Listener, "status", lambda _: reported, raising=False)
     async with server(tmp_path) as (admin, address, listener):
-        await admin.send(address, "digits", "default", INSTRUCTIONS)
-        assert listener.heard == EARLIER
-        await admin.send(address, "digits", "default", replace(INSTRUCTIONS, keys={"a": "", "b": "0f"}))
-        assert listener.heard[-1] == ("set_members", frozenset({"b"})), "it cannot tell a's revoked key from a new one"
+        assert await admin.status(address, "digits", "default") == {"version": version}
+        assert listener.heard == [("ask_to_stay",), ("announce_waking",)]
 
 
 async def test_a_closed_port_is_told_from_other_faults(tmp_path: Path) -> None:
@@ -91,7 +94,8 @@ async def test_a_closed_port_is_told_from_other_faults(tmp_path: Path) -> None:
 
 
 async def test_a_missing_path_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise a revoked key would stay valid."""
     monkeypatch.setattr(endpoints, "_routes", lambda control: [])
     async with server(tmp_path) as (admin, address, _):
-        with pytest.raises(Unreachable, match="/spec"):
+        with pytest.raises(Unreachable, match="/keys"):
             await admin.send(address, "digits", "default", INSTRUCTIONS)

@@ -144,6 +144,8 @@ async def test_the_default_class_needs_a_provisioner(
         "CSIDriver": [{"metadata": {"name": driver}}] if driver else [],
         "PersistentVolume": [volume] if volume_phase else [],
     }
-    kube = AsyncMock(**{"list.side_effect": lambda kind, _: objects[kind.kind], "get.return_value": None})
+    kube = AsyncMock(
+        **{"list.side_effect": lambda kind, *_, **__: objects.get(kind.kind, []), "get.return_value": None}
+    )
     faults = {subject: fault async for subject, fault in check_from_outside(kube, "umbel")}
     assert (faults["a default StorageClass"] or "good").startswith(expected)

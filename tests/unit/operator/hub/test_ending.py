@@ -172,10 +172,9 @@ def test_the_operator_ends_a_job_whose_server_hangs_after_its_deadline(phase: st
 @pytest.mark.parametrize(
     "spec", [{"model": {"output": {"uri": "s3://models/m"}}}, {"tracking": {"mlflow": "https://mlflow.example.org"}}]
 )
-@pytest.mark.parametrize("told", [{"copying": True}, {}], ids=["said", "an older server"])
-def test_a_long_upload_of_the_final_model_is_not_a_hang(spec: dict[str, Any], told: dict[str, Any]) -> None:
+def test_a_long_upload_of_the_final_model_is_not_a_hang(spec: dict[str, Any]) -> None:
     world = started(activeDeadlineSeconds=100, **spec)
-    world.serve("Releasing", rounds=2, **told)
+    world.serve("Releasing", rounds=2, copying=True)
     world.now = NOW + 10_000
     world.settle()
     assert (world.has("Failed"), world.replicas) == (False, 1)

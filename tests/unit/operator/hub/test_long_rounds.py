@@ -63,42 +63,6 @@ def test_new_timeouts_reach_the_server_and_change_neither_its_pod_nor_a_client(p
     assert not world.has("SpecAccepted")
 
 
-def test_an_old_server_gets_the_edits_that_it_knows_and_the_status_names_the_others() -> None:
-    world = training()
-    world.change(rounds={**ROUNDS, "total": 9, "timeoutSeconds": 5 * HOUR}, evaluation={"timeoutSeconds": HOUR})
-    world.settle()
-    assert world.instructions is not None
-    assert (world.instructions.total, world.instructions.timeouts) == (9, {})
-    assert world.said("SpecAccepted") == ("False", "ServerTooOld")
-    message = world.condition("SpecAccepted")["message"]
-    assert "spec.rounds.timeoutSeconds is still 10800" in message
-    assert "spec.evaluation.timeoutSeconds is still 120" in message
-    assert "gatherSeconds" not in message
-    assert warnings(world) == [("ServerTooOld", message)]
-
-
-def test_an_edit_while_an_old_server_is_silent_is_named_when_it_answers() -> None:
-    world = training()
-    world.server = None
-    world.change(rounds=EDITED)
-    world.settle()
-    world.serve()
-    world.settle()
-    assert world.said("SpecAccepted") == ("False", "ServerTooOld")
-
-
-def test_an_old_server_starts_with_the_new_timeouts_after_a_suspension() -> None:
-    world = training()
-    world.change(rounds=EDITED)
-    for suspend in (False, True, False):
-        world.change(suspend=suspend)
-        world.settle()
-    world.serve(epoch=2)
-    world.settle()
-    assert config_map(world)["rounds"].items() >= EDITED.items()
-    assert not world.has("SpecAccepted")
-
-
 def test_the_status_names_the_silos_that_have_not_allowed_a_longer_deadline() -> None:
     world = training()
     next(iter(world.clients.values()))["status"]["conditions"][0]["reason"] = "EarlierDeadline"

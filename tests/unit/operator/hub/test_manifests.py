@@ -8,15 +8,13 @@ from typing import Any
 
 import pytest
 from unit.operator.hub.server_objects import JOB, container, job, pod_spec, stateful_set
-from unit.operator.hub.world import SETTINGS, UID, started
+from unit.operator.hub.world import SETTINGS, UID
 
 from umbel.job import FederatedJob, parse, resolve
 from umbel_operator import client_schema, names
-from umbel_operator.digest import stamped, unless_made_earlier
 from umbel_operator.hub.manifests import client, pod, server
 from umbel_operator.hub.manifests.common import JobIdentity, resolved_manifest
 from umbel_operator.hub.observed import TlsFiles
-from umbel_operator.hub.planning.plan import Apply
 from umbel_operator.hub.settings import ServerSettings
 
 ROUTE = "gateway.networking.k8s.io/v1"
@@ -99,37 +97,6 @@ def test_defaults_agree_with_the_jobs_own_resources(
 ) -> None:
     """The API server refuses a pod that requests more than its limit."""
     assert container(server={"resources": said})["resources"] == {"requests": requests, "limits": limits}
-
-
-def test_an_upgrade_does_not_restart_a_server() -> None:
-    """An earlier release set these resources, which had no defaults beside the job's own."""
-    said = {"limits": {"memory": "8Gi"}}
-    manifest, made = job(server={"resources": said}), stateful_set(server={"resources": said})
-    _, earlier = pod.earlier_stateful_sets(made, manifest)
-    (found,) = earlier["spec"]["template"]["spec"]["containers"]
-    assert found["resources"] == {"requests": {}, "limits": {"cpu": "2", "memory": "8Gi"}}
-    assert unless_made_earlier(made, earlier, stamped(earlier)) == earlier
-    assert unless_made_earlier(made, earlier, stamped(made)) == made
-    assert unless_made_earlier(made, earlier, None) == made
-
-
-def test_a_running_server_keeps_its_readiness_probe_until_it_is_stopped() -> None:
-    """0.7.0 has made its StatefulSet."""
-    world = started()
-    made = stateful_set()
-    (probed,) = made["spec"]["template"]["spec"]["containers"]
-    assert "exec" in probed["readinessProbe"]
-    probed["readinessProbe"] = {"httpGet": {"path": "/healthz", "port": 9090}, "periodSeconds": 2, "timeoutSeconds": 5}
-    world.do(Apply(stamped(made)))
-    world.settle()  # which adds the common labels to its metadata
-    assert world.one("StatefulSet")["spec"] == made["spec"]
-    assert world.one("StatefulSet")["metadata"]["labels"]["team"] == "research"
-    world.common_labels = {}
-    world.do(Apply(stamped(made)))
-    assert "StatefulSet" not in [action.obj["kind"] for action in world.plan().actions if isinstance(action, Apply)]
-    world.change(suspend=True)
-    world.settle()
-    assert "exec" in world.one("StatefulSet")["spec"]["template"]["spec"]["containers"][0]["readinessProbe"]
 
 
 def test_the_pod_names_no_user_if_the_cluster_chooses_users() -> None:
@@ -260,8 +227,8 @@ def test_a_job_lays_its_annotations_and_class_over_those_of_the_hub() -> None:
     )
 
 
-def test_a_server_of_an_earlier_version_does_not_read_them() -> None:
-    """It would refuse the fields, and a changed annotation would look like a changed manifest."""
+def test_the_server_does_not_read_them() -> None:
+    """A changed annotation would look like a changed manifest."""
     own = {"type": "LoadBalancer", "annotations": {"scheme": "internal"}, "loadBalancerClass": "job/nlb"}
     plain = resolved_manifest(job(server={"expose": {"type": "LoadBalancer"}}))
     assert resolved_manifest(job(server={"expose": own})) == plain

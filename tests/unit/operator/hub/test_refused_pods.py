@@ -45,7 +45,6 @@ class Api:
         ([event(NOW + 1, "another error: earlier"), event(NOW + 9, MESSAGE)], FORBIDDEN),
         ([event(NOW - 60, MESSAGE)], ""),  # the Event is about an earlier job of that name
         ([], ""),
-        (ApiError(403, "Forbidden", "events"), ""),  # the chart's role is of an earlier version
     ],
 )
 async def test_the_refusal_is_read_from_events(told: Any, refused: str) -> None:

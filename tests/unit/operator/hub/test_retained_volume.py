@@ -55,7 +55,6 @@ def test_the_newest_volume_that_may_have_a_model_is_chosen(claims: list[Any], ch
     ("retained", "message"),
     [
         (RetainedVolume(), "has no job before and no volume with its model; check the name with `umbel model list`"),
-        (RetainedVolume(forbidden=True), "grant it `list` on persistentvolumeclaims"),
         (
             RetainedVolume(claim("old"), "Pod before-server-0"),
             "still in use; if this persists, delete Pod before-server",
@@ -89,9 +88,8 @@ def after_waiting_for_a_running_job(left: dict[str, Any] | None) -> Later:
     world.earlier["status"] = {"round": {"number": 2}}
     world.settle()
     world.earlier = None
-    for retained in (RetainedVolume(forbidden=True), RetainedVolume(left)):
-        world.retained = retained
-        world.settle()
+    world.retained = RetainedVolume(left)
+    world.settle()
     return world
 
 

@@ -112,15 +112,6 @@ def test_no_client_starts_before_every_live_agent_has_answered_or_has_had_the_ti
     assert certified(world) == set(SILOS)
 
 
-def test_a_job_that_an_earlier_release_has_started_goes_on() -> None:
-    world = started()
-    world.obj["status"]["conditions"] = [c for c in world.status["conditions"] if c["type"] != "Admitted"]
-    world.answers[LAST] = "ApprovalPending"
-    world.serve("Gathering", reason="QuorumNotConnected")
-    world.settle()
-    assert (world.said("Admitted"), world.replicas) == (("True", "Admitted"), 1)
-
-
 def test_a_job_that_ends_without_a_silo_says_so_for_good() -> None:
     """The server is of an earlier release, and reports no rows."""
     world = undecided(approvalWaitSeconds=0)
@@ -292,11 +283,11 @@ def test_a_mistyped_dataset_or_silo_is_the_authors_mistake_before_round_1() -> N
     assert "denied" not in screen(world).lower()
 
 
-def test_an_agent_that_knows_no_values_of_scripts_needs_an_upgrade() -> None:
-    world = World(app={"image": "a/b", "script": "a.py", "args": ["{lr}"], "config": {"lr": 1}}, rounds={"total": 3})
+def test_an_agent_of_an_unsupported_release_needs_an_upgrade() -> None:
+    world = World()
     world.silo(LAST, version="0.4.0")
     world.settle()
-    assert f"the agent of {LAST} is too old for this job; the silo's administrator must upgrade the agent" in screen(
+    assert f"the agent of {LAST} is too old for the hub, or newer than it; an administrator must upgrade" in screen(
         world
     )
 

@@ -54,14 +54,6 @@ def test_the_spent_epsilon_stays_in_the_status() -> None:
     assert world.status["privacy"] == spent
 
 
-def test_an_agent_that_would_ignore_the_terms_gets_no_client() -> None:
-    world = World(privacy={"secureAggregation": "Quorum"})
-    world.silo("hospital-d", version="0.1.0")
-    world.settle()
-    assert set(world.desired()) == set(SILOS[:3])
-    assert "hospital-d: VersionMismatch" in world.condition("SilosReady")["message"]
-
-
 def test_an_analysis_keeps_the_stock_image_with_which_it_started(monkeypatch: pytest.MonkeyPatch) -> None:
     without = World(**ANALYSIS)
     without.settle()

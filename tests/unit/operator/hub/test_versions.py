@@ -7,7 +7,9 @@ from pathlib import Path
 import pytest
 from commands import umbel
 
-from .world import SILOS, World, started
+from umbel.common.contracts.releases import OLDEST_SUPPORTED, minor_release
+
+from .world import SETTINGS, SILOS, World, started
 
 
 def test_a_new_job_waits_for_an_operator_that_knows_its_fields() -> None:
@@ -29,29 +31,84 @@ def test_a_running_job_goes_on_when_newer_definitions_add_a_default() -> None:
     assert (world.replicas, world.said("Progressing")) == (1, ("True", "Training"))
 
 
-@pytest.mark.parametrize(
-    "fault",
-    [
-        "spec.rounds.mode: unknown field; leave it out",
-        "spec.results.compareWith[1]: is 'BestAlone', not one of Alone, Initial; did you mean Alone?",  # of 0.7.0
-    ],
-)
-def test_an_image_that_is_too_old_is_named(fault: str) -> None:
+def test_an_image_that_is_too_old_is_named() -> None:
     world = started()
     for restarts in range(5):
-        world.ends(2, f"umbel: {fault}", restarts)
+        world.ends(2, "umbel: spec.rounds.mode: unknown field; leave it out", restarts)
         world.settle()
     assert world.said("ServerReady") == world.said("Progressing") == ("False", "VersionMismatch")
     assert "spec.app.image is older than the hub" in world.condition("ServerReady")["message"]
     assert not world.has("Failed")
 
 
-def test_the_best_round_of_a_trial_waits_for_an_agent_of_0_8() -> None:
-    world = World(results={"compareWith": ["BestAlone"], "bySilo": True})
-    world.silo("hospital-d", version="0.7.0")
+def test_the_window_is_two_minor_releases_wide() -> None:
+    major, minor = minor_release(SETTINGS.version)
+    assert minor_release(OLDEST_SUPPORTED) == max((0, 10), (major, minor - 2))
+
+
+@pytest.mark.parametrize(
+    ("version", "needs"), [("0.9.0", "0.10 or newer"), ("what", "0.10 or newer"), ("7.1.2", "a hub of 7.1 or newer")]
+)
+def test_an_agent_outside_the_window_gets_no_client(version: str, needs: str) -> None:
+    world = World()
+    world.silo("hospital-d", version=version)
     world.settle()
     assert set(world.desired()) == set(SILOS[:3])
-    assert "VersionMismatch (its agent 0.7.0 is too old for BestAlone" in world.condition("SilosReady")["message"]
+    message = world.condition("SilosReady")["message"]
+    assert message.startswith(f"hospital-d: VersionMismatch (its agent has Umbel {version}, and needs {needs}")
+
+
+@pytest.mark.parametrize("version", ["0.10.0", SETTINGS.version, "{}.{}.99".format(*minor_release(SETTINGS.version))])
+def test_a_refused_agent_keeps_its_client_and_returns_with_a_supported_release(version: str) -> None:
+    world = started()
+    world.silo("hospital-d", version="0.9.0")
+    world.settle()
+    assert world.instructions is not None
+    assert (world.desired()["hospital-d"], world.instructions.members) == ("Suspended", set(SILOS[:3]))
+    world.silo("hospital-d", version=version)
+    world.settle()
+    assert (world.desired()["hospital-d"], world.instructions.members) == ("Running", set(SILOS))
+    assert world.deleted == []
+
+
+def with_old_server() -> World:
+    """Returns a job that has trained two rounds before the hub's upgrade."""
+    world = started()
+    world.instructions = None
+    world.events.clear()
+    world.serve(rounds=2, version="0.9 or older")
+    world.settle()
+    return world
+
+
+def test_an_old_server_is_stopped_and_its_job_waits_beyond_its_deadline() -> None:
+    world = with_old_server()
+    world.now += 10 * 365 * 86_400
+    world.settle()
+    assert (world.replicas, set(world.desired().values()), world.instructions) == (0, {"Suspended"}, None)
+    assert world.said("Progressing") == world.said("ServerReady") == ("False", "VersionMismatch")
+    assert (world.status["round"]["number"], world.deleted, world.has("Failed")) == (2, [], False)
+    (warning,) = [event.message for event in world.events if event.type == "Warning"]
+    assert warning.startswith("the server in spec.app.image has Umbel 0.9 or older, and needs 0.10 or newer;")
+
+
+@pytest.mark.parametrize(("version", "reason"), [("0.10", "Training"), ("0.9 or older", "VersionMismatch")])
+def test_a_refused_server_is_asked_again_after_a_suspension(version: str, reason: str) -> None:
+    world = with_old_server()
+    for suspend in (True, False):
+        world.change(suspend=suspend)
+        world.settle()
+    world.serve(rounds=2, epoch=2, version=version)
+    world.settle()
+    assert world.said("Progressing")[1] == reason
+
+
+def test_an_old_server_that_has_completed_its_job_is_not_refused() -> None:
+    world = started()
+    world.serve("Complete", rounds=3, version="0.9 or older")
+    world.settle()
+    assert world.said("Complete")[0] == "True"
+    assert world.said("Progressing") == ("False", "Complete")
 
 
 @pytest.mark.parametrize(("program", "option"), [("hub", "--kubeconfig"), ("agent", "--site")])

@@ -1,0 +1,88 @@
+"""Lists the agents and jobs whose release does not work with the hub, for `umbel hub status` and `umbel hub check`.
+
+An administrator asks before an upgrade, so this reads only what a hub of every supported release has.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from umbel.common.contracts.releases import is_too_old
+from umbel_operator import names
+from umbel_operator.conditions import find
+from umbel_operator.hub import reasons
+from umbel_operator.hub.manifests.common import SERVER
+from umbel_operator.hub.planning.job_stage import recorded_outcome
+from umbel_operator.hub.planning.status_writes import defaults_of
+from umbel_operator.hub.planning.versions import find_mismatch
+from umbel_operator.hub.settings import HubSettings
+from umbel_operator.kube import DEPLOYMENT, ApiError, Kube, Object
+
+VERSION_LABEL = "app.kubernetes.io/version"
+LOG_BYTES = 65_536  # a server logs its version when it starts
+CONCURRENT_READS = 16
+
+
+@dataclass(frozen=True, slots=True)
+class VersionReport:
+    """What stands in the way of this release.
+
+    Attributes:
+        mismatches: A sentence for each agent or job that is too old, or newer than the hub.
+        unknown: The jobs that may be too old, but have no server's log that tells.
+    """
+
+    mismatches: Sequence[str] = ()
+    unknown: Sequence[str] = ()
+
+
+async def check_versions(kube: Kube, namespace: str, silos: Sequence[Object], jobs: Sequence[Object]) -> VersionReport:
+    """Checks the agents of all silos, and the jobs that have not ended. Raises ApiError."""
+    hub = await _read_hub_version(kube, namespace)
+    agents = {silo["metadata"]["name"]: (silo.get("status") or {}).get("agentVersion", "") for silo in silos}
+    mismatches = [find_mismatch(f"the agent of {name}", version, hub) for name, version in agents.items()]
+    unknown = []
+    reads = asyncio.Semaphore(CONCURRENT_READS)
+
+    async def read_version(job: Object) -> str:
+        async with reads:
+            return await _read_server_version(kube, job)
+
+    unfinished = [job for job in jobs if not recorded_outcome(job.get("status") or {})]
+    for job, version in zip(unfinished, await asyncio.gather(*map(read_version, unfinished)), strict=True):
+        name = f"{job['metadata']['namespace']}/{job['metadata']['name']}"
+        server = find((job.get("status") or {}).get("conditions"), reasons.SERVER_READY)
+        if server.get("reason") == reasons.VERSION_MISMATCH:
+            mismatches.append(f"job {name}: {reasons.VERSION_MISMATCH}: {server['message']}")
+        elif version:
+            mismatches.append(find_mismatch(f"the image of job {name}", version, hub))
+        elif is_too_old(defaults_of(job)):  # no server runs a job with newer defaults than its own
+            unknown.append(name)
+    return VersionReport(list(filter(None, mismatches)), unknown)
+
+
+async def _read_hub_version(kube: Kube, namespace: str) -> str:
+    """Returns the version of the hub's chart. Without a chart, the operator is taken to have this command's version."""
+    usual = HubSettings()
+    selector = ",".join(f"{label}={value}" for label, value in usual.operator_labels.items())
+    operators = await kube.list(DEPLOYMENT, namespace, selector=selector, metadata_only=True)
+    return str(operators[0]["metadata"]["labels"].get(VERSION_LABEL, usual.version) if operators else usual.version)
+
+
+async def _read_server_version(kube: Kube, job: Object) -> str:
+    """Returns the version in the server's log, or "" if it has no pod, or the log is rotated or cannot be read."""
+    meta = job["metadata"]
+    start = b""
+    with contextlib.suppress(ApiError):
+        log = kube.read_log(f"{names.server(meta['name'])}-0", SERVER, meta["namespace"], limit_bytes=LOG_BYTES)
+        start = b"".join([block async for block in log])
+    for line in start.splitlines():
+        with contextlib.suppress(ValueError, RecursionError):  # the job's own code may print anything
+            match json.loads(line):
+                case {"event": "starting", "version": str(version)} if version.isprintable():
+                    return version[:40]
+    return ""

@@ -1,0 +1,71 @@
+"""Which agents and jobs `umbel hub status` and `umbel hub check` list before an upgrade."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncIterator
+from typing import Any
+
+from umbel_operator.cli import overview
+from umbel_operator.hub.check import check_from_outside
+from umbel_operator.hub.unsupported import check_versions
+from umbel_operator.kube import ApiError, Kind
+
+TRAINS = {"type": "Progressing", "status": "True", "reason": "Training", "message": ""}
+COMPLETE = {"type": "Complete", "status": "True", "reason": "Done", "lastTransitionTime": "2027-01-01T00:00:00Z"}
+REFUSED = {"type": "ServerReady", "status": "False", "reason": "VersionMismatch", "message": "its image is old"}
+LOGS = {"old": "0.9.0", "ended": "0.9.0", "same": "0.10.1", "newer": "0.11.0"}
+AGENTS = {"a": "0.9.0", "b": "0.10.3", "c": "0.11.0"}
+EXPECTED = [
+    "the agent of a has Umbel 0.9.0, and needs 0.10 or newer",
+    "the agent of c has Umbel 0.11.0, and needs a hub of 0.11 or newer, but the hub has 0.10.0",
+    "the image of job team/old has Umbel 0.9.0, and needs 0.10 or newer",
+    "the image of job team/newer has Umbel 0.11.0, and needs a hub of 0.11 or newer, but the hub has 0.10.0",
+    "job team/refused: VersionMismatch: its image is old",
+]
+
+
+def job(name: str, condition: dict[str, str] = TRAINS, defaults: str = "0.5") -> dict[str, Any]:
+    return {
+        "metadata": {"name": name, "namespace": "team"},
+        "status": {"conditions": [condition], "defaults": defaults},
+    }
+
+
+SILOS = [{"metadata": {"name": name}, "status": {"agentVersion": version}} for name, version in AGENTS.items()]
+SILOS.append({"metadata": {"name": "never-seen"}})
+JOBS = [job("old"), job("ended", COMPLETE), job("same"), job("newer"), job("refused", REFUSED), job("suspended")]
+JOBS.append(job("new-and-suspended", defaults="0.11"))
+
+
+class Hub:
+    """A hub of 0.10.0. Reading a log needs a kubelet, which the tests with a real API server lack."""
+
+    async def list(self, kind: Kind, *_: Any, **__: Any) -> Any:
+        operator = {"metadata": {"labels": {"app.kubernetes.io/version": "0.10.0"}}}
+        return {"Deployment": [operator], "Silo": SILOS, "FederatedJob": JOBS}.get(kind.kind, [])
+
+    async def get(self, *_: Any) -> None:
+        return None
+
+    async def read_log(self, pod: str, container: str, namespace: str, *, limit_bytes: int) -> AsyncIterator[bytes]:
+        version = LOGS.get(pod.removesuffix("-server-0"))
+        if version is None:
+            raise ApiError(404, "NotFound", f"pods {pod} not found")
+        yield b"printed by the job's code \xff\n[1]\n"
+        yield json.dumps({"event": "starting", "epoch": 1, "version": version}).encode() + b'\n{"event": "cut'
+
+
+async def test_status_lists_what_is_too_old_or_newer_than_the_hub() -> None:
+    hub: Any = Hub()
+    report = await check_versions(hub, "umbel-system", SILOS, JOBS)
+    lines = list(overview.lines(overview.HubState(0.0, 0.0, None, "", "", [], JOBS, report)))
+    assert [line.removeprefix("warning    ") for line in lines if line.startswith("warning")] == EXPECTED
+    assert "versions   not checked for lack of a server's log: team/suspended" in lines
+
+
+async def test_check_lists_the_same() -> None:
+    hub: Any = Hub()
+    faults = {subject: fault async for subject, fault in check_from_outside(hub, "umbel-system")}
+    unknown = "not checked for lack of a server's log: team/suspended"
+    assert faults["the versions of agents and jobs"].split("; ") == [*EXPECTED, unknown]
