@@ -12,7 +12,7 @@ import sys
 import threading
 import time
 from base64 import b64decode
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterator, Mapping
 from pathlib import Path
 
 from umbel_cluster.api import Api
@@ -31,12 +31,13 @@ EVERY_ADDRESS = re.compile(r"0\.0\.0\.0|\[::\]")
 
 
 class ServerPod:
-    def __init__(self, api: Api, pod: Object, folder: Path) -> None:
+    def __init__(self, api: Api, pod: Object, folder: Path, images: Mapping[str, str]) -> None:
         self.job = pod["metadata"]["labels"]["umbel.dev/job"]
         self._api = api
         self._pod = pod
         self._folder = folder
         (self._container,) = pod["spec"]["containers"]
+        self._python_path = images.get(self._container["image"], str(CODE))
         volumes = {volume["name"]: self._volume(volume) for volume in pod["spec"]["volumes"]}
         self._mounts = {mount["mountPath"]: volumes[mount["name"]] for mount in self._container["volumeMounts"]}
         self.admin_address = self._get(f"services/{self.job}-admin")["spec"]["clusterIP"]
@@ -72,7 +73,7 @@ class ServerPod:
     def _start(self, last_state: Object) -> None:
         command = [sys.executable, "-m", *self._container["command"], *map(self._here, self._container["args"])]
         variables = {variable["name"]: self._here(variable["value"]) for variable in self._container["env"]}
-        variables |= {"PATH": os.environ["PATH"], "PYTHONPATH": str(CODE)}
+        variables |= {"PATH": os.environ["PATH"], "PYTHONPATH": self._python_path}
         with (self._folder / f"{self.job}.log").open("ab") as log:
             self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stderr=log, env=variables, cwd=CODE)
         self._report({"running": {"startedAt": timestamp(time.time())}}, last_state)
@@ -103,8 +104,8 @@ class ServerPod:
 
 
 @contextlib.contextmanager
-def running_servers(api: Api, folder: Path) -> Iterator[dict[str, ServerPod]]:
-    """Yields the pods that run at each moment, by their uids."""
+def running_servers(api: Api, folder: Path, images: Mapping[str, str] | None = None) -> Iterator[dict[str, ServerPod]]:
+    """Yields the pods that run at each moment, by their uids. ``images``: the PYTHONPATH that stands for each."""
     running: dict[str, ServerPod] = {}
     done = threading.Event()
 
@@ -118,7 +119,7 @@ def running_servers(api: Api, folder: Path) -> Iterator[dict[str, ServerPod]]:
                 running.pop(uid).end()
             for uid in wanted.keys() - running.keys():
                 with contextlib.suppress(LookupError):  # a kubelet waits for what a pod needs
-                    running[uid] = ServerPod(api, wanted[uid], folder)
+                    running[uid] = ServerPod(api, wanted[uid], folder, images or {})
             for pod in running.values():
                 pod.restart_if_ended()
 

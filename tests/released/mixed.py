@@ -81,6 +81,9 @@ class Federation:
             *("--client", self._job["spec"]["app"]["client"], "--silo", silo, "--dataset", datasets[silo]),
         )
 
+    def exit_code(self, name: str) -> int:
+        return self._started[name].wait()
+
     def _start(self, name: str, *options: str | Path) -> None:
         runtime = self._runtimes[name]
         self._started[name] = self._processes.start(
