@@ -77,6 +77,7 @@ nav:
       - train/frameworks.md
       - train/lightning.md
       - train/hugging-face.md
+      - train/language-models.md
       - train/writing-a-client.md
       - train/running.md
       - train/kubernetes.md

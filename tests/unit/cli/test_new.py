@@ -25,12 +25,21 @@ def test_a_name_that_no_job_may_have(tmp_path: Path, capsys: pytest.CaptureFixtu
 
 
 @pytest.mark.parametrize(
-    ("template", "page"), [("transformers", "hugging-face"), ("lightning", "lightning"), ("monai", "medical-images")]
+    ("template", "page"),
+    [
+        ("transformers", "hugging-face"),
+        ("trl", "language-models"),
+        ("lightning", "lightning"),
+        ("monai", "medical-images"),
+    ],
 )
 def test_a_guide_begins_with_its_templates_script(tmp_path: Path, template: str, page: str) -> None:
     assert run(["new", str(tmp_path / "job"), "--template", template]) == 0
     guide = (Path(__file__).parents[3] / f"docs/train/{page}.md").read_text("utf-8")
-    assert guide.split("```")[1] == "python\n" + (tmp_path / "job/train.py").read_text().partition("\n\n")[2]
+    assert (
+        guide.partition("```python\n")[2].partition("```")[0]
+        == (tmp_path / "job/train.py").read_text().partition("\n\n")[2]
+    )
 
 
 def test_an_existing_folder_keeps_its_files(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
