@@ -13,7 +13,9 @@ class Median(FedAvg, SingleUpdateStrategy):
     """A strategy that adds η times the median of each component to the model (Yin 2018, arXiv 1803.01498)."""
 
     def combine(self, values: Floats) -> Floats:
-        return np.asarray(np.median(values, axis=0))
+        count = len(values)
+        ordered = np.sort(values, axis=0)  # `np.median` partitions, which is slower for so few rows
+        return np.asarray(ordered[(count - 1) // 2 : count // 2 + 1].mean(axis=0))
 
 
 class TrimmedMean(FedAvg, SingleUpdateStrategy):
