@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 USUAL_BYTES = 64 * 1024 * 1024  # for incoming updates
-LARGE_BYTES = 256 * 1024 * 1024  # a model of this size is framed for each download, so that no copy of it is kept
+LARGE_BYTES = 64 * 1024 * 1024  # a model of this size is framed for each download, so that no copy of it is kept
 
 
 def budget(nbytes: int, wanted: int | None) -> int:
