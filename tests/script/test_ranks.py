@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import json
 import os
+import socket
 from collections.abc import Iterator
-from multiprocessing import Pipe
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -20,6 +20,7 @@ from commands import umbel as command
 from safetensors.numpy import load_file
 
 from umbel.script.client_link import ClientLink
+from umbel.script.connection import ScriptConnection
 from umbel.script.errors import ScriptError
 from umbel.script.messages import LoopReached, ModelDescription, Nothing, RankPlace, ScriptTask, Validated
 
@@ -86,9 +87,9 @@ def link() -> Iterator[ClientLink]:
     """That of rank 1."""
     from umbel.script.rank_link import RankLink
 
-    ours, theirs = Pipe()
+    ours, theirs = socket.socketpair()
     with ours, theirs, mock.patch.dict(os.environ):
-        yield RankLink(theirs, RankPlace(rank=1, size=2, local=1, host="127.0.0.1", port=0))
+        yield RankLink(ScriptConnection(theirs), RankPlace(rank=1, size=2, local=1, host="127.0.0.1", port=0))
 
 
 @pytest.fixture
@@ -116,10 +117,12 @@ def test_the_manuals_recipe_gives_lightning_the_last_of_four_ranks(
     from umbel.script import rank_link
 
     slurm = {"SLURM_NTASKS": "4", "SLURM_NODEID": "1", "SLURM_STEP_TASKS_PER_NODE": tasks_per_node}
-    ours, theirs = Pipe()
+    ours, theirs = socket.socketpair()
     with ours, theirs, mock.patch.dict(os.environ, slurm if tasks_per_node else {}):
         with mock.patch.object(rank_link, "visible_gpus", return_value=gpus):
-            rank_link.RankLink(theirs, RankPlace(rank=3, size=4, local=local, host="127.0.0.1", port=0))
+            rank_link.RankLink(
+                ScriptConnection(theirs), RankPlace(rank=3, size=4, local=local, host="127.0.0.1", port=0)
+            )
         assert int(os.environ["LOCAL_WORLD_SIZE"]) == devices
         trainer = lightning.Trainer(accelerator="cpu", devices=devices, num_nodes=4 // devices, logger=False)
         assert (trainer.world_size, trainer.global_rank, trainer.local_rank) == (4, 3, local_rank)
@@ -140,9 +143,9 @@ def test_a_script_that_does_not_use_the_ranks_is_refused(link: ClientLink) -> No
 
 
 def test_a_script_that_has_started_other_ranks_is_refused(group: None) -> None:
-    ours, theirs = Pipe()
+    ours, theirs = socket.socketpair()
     with ours, theirs, pytest.raises(ScriptError, match="has started other ranks"):
-        ClientLink(theirs).answer(REACHED)
+        ClientLink(ScriptConnection(theirs)).answer(REACHED)
 
 
 def test_ranks_stop_together_and_have_to_report_the_same(link: ClientLink, group: None) -> None:

@@ -9,6 +9,7 @@ process has no access to data or to the server's memory.
 from __future__ import annotations
 
 import argparse
+import contextlib
 import json
 import os
 import sys
@@ -307,7 +308,9 @@ def main(arguments: list[str] | None = None) -> int:
     given = _parse(arguments)
     own_folder = str(given.out.parent) if workdir.is_read_only() else ""
     try:
-        with prepared(UserProcess(StartedBy.SERVER, (own_folder, ""))), shared_imports.watched(given.path):
+        # A script's imports are watched in its own process.
+        watched = contextlib.nullcontext() if ScriptCommand.of(given.client) else shared_imports.watched(given.path)
+        with prepared(UserProcess(StartedBy.SERVER, (own_folder, ""))), watched:
             app = load(given.client, given.path)
         check = partial(
             check_job, app, training=given.training, seed=given.seed, config=given.config, local=given.local_parameters

@@ -6,7 +6,7 @@ import contextlib
 import gc
 import importlib.util
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from importlib.machinery import ModuleSpec
 from types import ModuleType
 from typing import Any
@@ -46,7 +46,7 @@ class AfterImport:
     """An import hook that calls ``then`` with each of the named modules, right after its code has run, and ``first``
     right before. It works while it is in ``sys.meta_path``."""
 
-    def __init__(self, names: Sequence[str], then: Hook, first: Hook = lambda _: None) -> None:
+    def __init__(self, names: Container[str], then: Hook, first: Hook = lambda _: None) -> None:
         self._first = first
         self._names = names
         self._then = then

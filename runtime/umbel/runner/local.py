@@ -128,7 +128,7 @@ def run_job(
         )
 
     tables.write_for_silos(run, job)
-    fork_servers_started = servers.started(run.facts.source, commands.scheme, trains=not job.spec.app.program)
+    fork_servers_started = servers.started(run.facts.source, commands.scheme, job.spec)
     try:
         with fork_servers_started as fork_servers, debugging.terminal_kept(), measuring(run):
             return supervise(partial(make_supervisor, fork_servers))

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import os
-import select
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any, TypeVar
 
 import numpy as np
 
+from umbel.script.connection import ScriptConnection
 from umbel.script.errors import ScriptError
 from umbel.script.messages import (
     MODEL,
@@ -51,7 +50,7 @@ class ClientLink:
     device = 0  # the number of this rank's GPU
     reads_sample = False  # the script runs only for the job's initial model, and will not train
 
-    def __init__(self, connection: Connection) -> None:
+    def __init__(self, connection: ScriptConnection) -> None:
         self.task = ScriptTask("initial")
         self.at_loop: Callable[[], None] = lambda: None
         self.before_waiting: Callable[[], None] = lambda: None
@@ -60,8 +59,6 @@ class ClientLink:
         self.shared: Mapping[str, Any] = {}
         self._connection = connection
         self._stopped = False
-        self._poll = select.poll()  # `is_stopped` runs at every step, for which `Connection.poll` is too slow
-        self._poll.register(connection, select.POLLIN)
 
     def answer(
         self, answer: Answer, tensors: Iterable[tuple[str, Any]] = (), save: Callable[[], None] | None = None
@@ -112,13 +109,13 @@ class ClientLink:
     def is_stopped(self) -> bool:
         """Whether the round is about to close."""
         # During a training the client sends only STOP unasked, so a waiting message need not be read.
-        self._stopped = self._stopped or bool(self._poll.poll(0))
+        self._stopped = self._stopped or self._connection.has_message()
         return self._stopped
 
     def _receive(self) -> Any:
         """Waits for the next message that is not STOP."""
         try:
-            while isinstance(message := self._connection.recv(), str) and message == STOP:
+            while isinstance(message := self._connection.receive(), str) and message == STOP:
                 self._stopped = True
         except (EOFError, OSError):  # the client is gone, and the script must not catch that and go on
             os._exit(1)

@@ -11,7 +11,6 @@ import os
 import re
 from collections.abc import Callable, Iterable, Mapping
 from enum import Enum
-from multiprocessing.connection import Connection
 from typing import Any, TypeVar
 
 import torch
@@ -19,6 +18,7 @@ import torch.distributed as dist
 
 from umbel.frameworks.torch.parallel.rank_group import listen_on_loopback
 from umbel.script.client_link import ClientLink
+from umbel.script.connection import ScriptConnection
 from umbel.script.errors import ScriptError
 from umbel.script.messages import Answer, LoopReached, Nothing, RankPlace, Trained, Validated
 from umbel.sdk.device import visible_gpus
@@ -75,7 +75,7 @@ def find_node(place: RankPlace, gpus: int, environment: Mapping[str, str]) -> tu
 class RankLink(ClientLink):
     """A `ClientLink` whose methods all ranks have to call in the same order. It sets the variables of torchrun."""
 
-    def __init__(self, connection: Connection, place: RankPlace) -> None:
+    def __init__(self, connection: ScriptConnection, place: RankPlace) -> None:
         super().__init__(connection)
         self.ranks = place.size
         self.rank = place.rank

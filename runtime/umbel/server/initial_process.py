@@ -34,9 +34,9 @@ async def run(arguments: list[str], seconds: float, memory: float) -> tuple[int,
     reading, writing = os.pipe()
     with io.FileIO(reading) as pipe:
         try:
-            command = Command(
-                "umbel.client.initial", arguments, with_hash_seed(os.environ), (None, None, writing), fork_server=server
-            )
+            # The child never sees an update, so it need not overwrite the memory that it frees, as a pod's server does.
+            environment = with_hash_seed({**os.environ, "MALLOC_PERTURB_": "0"})
+            command = Command("umbel.client.initial", arguments, environment, (None, None, writing), fork_server=server)
             child = await spawn(command, server)
         finally:
             os.close(writing)

@@ -1,4 +1,4 @@
-"""When the silos of a local run share the import of torch. An empty package stands in for torch."""
+"""When the silos of a local run share the imports of libraries. Almost empty packages stand in for those."""
 
 from __future__ import annotations
 
@@ -11,6 +11,8 @@ from pathlib import Path
 import pytest
 
 from umbel.common.processes import forks
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux forks")
 
 BOTH = ["torch", "torch._dynamo"]
 SET = "os.environ['SOME_SETTING'] = '4'"
@@ -49,16 +51,29 @@ import torch
         ("os.putenv('OMP_NUM_THREADS', '2'); import torch", []),
         ("import ctypes; ctypes.CDLL(sys.modules['numpy._core._multiarray_umath'].__file__); import torch", []),
         ("import ctypes, torch", BOTH),
+        (f"{SET}; del os.environ['SOME_SETTING']; import torch", []),
+        ("import transformers.trainer", ["transformers", "transformers.trainer", "torch._dynamo"]),
+        ("import transformers, torch", ["transformers", *BOTH]),
+        ("import transformers, yaml, transformers.trainer", ["transformers"]),
+        ("import torch, yaml, transformers.trainer", BOTH),
+        (
+            "import torch, transformers, yaml, transformers.trainer",
+            ["torch", "transformers", "transformers.trainer", "torch._dynamo"],
+        ),
+        (f"import transformers; {SET}; import transformers.trainer", ["transformers"]),
     ],
 )
-def test_torch_is_shared_only_if_an_earlier_import_changes_nothing(
+def test_a_library_is_shared_only_if_an_earlier_import_changes_nothing(
     script: str, shared: list[str], tmp_path: Path
 ) -> None:
     for package in (tmp_path / "torch", tmp_path / "another" / "torch"):
         package.mkdir(parents=True)
         (package / "__init__.py").write_text("import os; os.environ['SET_BY_TORCH'] = '1'")
         (package / "_dynamo.py").touch()
-    ours, theirs = socket.socketpair()
+    (tmp_path / "transformers").mkdir()  # like the real one, it loads a compiled package first, and torch on demand
+    (tmp_path / "transformers/__init__.py").write_text("import safetensors")
+    (tmp_path / "transformers/trainer.py").write_text("import torch")
+    ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
     with ours:
         with theirs:
             subprocess.run(
@@ -68,4 +83,4 @@ def test_torch_is_shared_only_if_an_earlier_import_changes_nothing(
                 pass_fds=[theirs.fileno()],
                 check=True,
             )
-        assert [forks.SHARED[position] for position in ours.recv(16)] == shared
+        assert [name.decode() for name in iter(lambda: ours.recv(100), b"")] == shared

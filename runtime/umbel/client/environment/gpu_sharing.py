@@ -37,6 +37,13 @@ def share_gpus(environment: Mapping[str, str], first_gpu: int = 0) -> dict[str, 
     return shared
 
 
+def has_gpus(environment: Mapping[str, str]) -> bool:
+    """Whether a process with this environment sees NVIDIA's GPUs, or is told of any others. Starts no GPU's runtime."""
+    if VISIBLE in environment:
+        return bool(listed_gpus(environment[VISIBLE]))
+    return any(name in environment for name in OTHER_LISTS) or count_nvidia_gpus() > 0
+
+
 def release_cache() -> None:
     """Frees the GPU memory that torch has cached for later tensors."""
     torch = sys.modules.get("torch")

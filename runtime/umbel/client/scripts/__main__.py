@@ -8,26 +8,28 @@ import mmap
 import os
 import runpy
 import signal
+import socket
 import sys
 import traceback
 from bdb import BdbQuit
 from collections.abc import Callable
 from dataclasses import replace
-from multiprocessing.connection import Connection
 from typing import Any
 
 import numpy as np
 
 from umbel import script
+from umbel.client.environment import shared_imports
 from umbel.client.environment.gpu_sharing import release_cache
 from umbel.client.environment.user_process import StartedBy, prepared
 from umbel.client.scripts.start import ScriptStart, SharedModel
 from umbel.common.contracts.failure_codes import CLOSED_AFTER_ERROR
 from umbel.common.contracts.failure_report import CODE, Failure, add_remedy
-from umbel.common.processes import lifeline, scheduler
+from umbel.common.processes import forks, lifeline, scheduler
 from umbel.errors import described, place_of
 from umbel.script.checkpoint import NotSaved
 from umbel.script.client_link import ClientLink
+from umbel.script.connection import ScriptConnection
 from umbel.script.errors import FrozenChanged
 from umbel.script.evaluating_run import EvaluatingRun
 from umbel.script.loop_run import LoopRun
@@ -43,13 +45,14 @@ ENDING_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 
 def main() -> int:
     lifeline.hold()
+    forks.inherit()
     scheduler.survive_term()
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(line_buffering=True)  # a script that is killed would lose its last lines
     descriptor = int(sys.argv[1])
     os.set_inheritable(descriptor, False)
-    connection = Connection(descriptor)
-    start: ScriptStart = connection.recv()
+    connection = ScriptConnection(socket.socket(fileno=descriptor))
+    start: ScriptStart = connection.receive()
     script._declared = start.data
     script._role = start.role
     sys.argv = list(start.command)
@@ -60,7 +63,9 @@ def main() -> int:
     ending_signal = _record_signals()
     process = replace(start.process, tell=lambda kind, text, about: silo.remark(about, text))
     try:
-        with prepared(process):
+        with prepared(process), contextlib.ExitStack() as before_loop:
+            before_loop.callback(process.check_gpus)  # `prepared` would do it only at the script's end
+            before_loop.enter_context(shared_imports.watched([]))
             if start.place:
                 from umbel.script.rank_link import RankLink  # imports torch
 
@@ -69,7 +74,7 @@ def main() -> int:
             silo.resumed = start.resumed
             silo.reads_sample = process.started_by is StartedBy.SERVER
             silo.shared = _mapped(start.shared) if start.shared else {}
-            silo.at_loop = process.check_gpus
+            silo.at_loop = before_loop.close
             if process.started_by is StartedBy.SIMULATION:  # another silo's script gets the GPU in the meantime
                 silo.before_waiting = release_cache
             script._run = EvaluatingRun(silo) if start.role == "Evaluate" else LoopRun(silo)

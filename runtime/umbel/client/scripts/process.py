@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import socket
 import subprocess
 import sys
 import tempfile
@@ -12,17 +13,21 @@ import weakref
 from bdb import BdbQuit
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
-from multiprocessing import Pipe
 from pathlib import Path
 from typing import IO, Any
 
+import numpy as np
+
 from umbel.client.environment import workdir
+from umbel.client.environment.gpu_sharing import has_gpus
 from umbel.client.environment.user_process import StartedBy, variables
 from umbel.client.scripts.start import ScriptStart
 from umbel.common.contracts.failure_codes import look_up
 from umbel.common.contracts.failure_report import CODE, KILLED, MEMORY, describe_end
+from umbel.common.processes import forks
 from umbel.common.processes.hash_seed import with_hash_seed
-from umbel.common.processes.popen import start_module
+from umbel.common.processes.spawn import BlockingFork, Command, spawn_blocking
+from umbel.script.connection import ScriptConnection
 from umbel.script.messages import (
     SAVED,
     STOP,
@@ -77,20 +82,12 @@ class ScriptProcess:
         errors = output if folder else resources.enter_context(_shown_on_failure(self._failed))
         parent = folder or Path(resources.enter_context(tempfile.TemporaryDirectory(prefix="umbel-script-")))
         directory = resources.enter_context(workdir.for_child(parent, shared=folder is not None, alone=not start.place))
-        self._connection, child_end = Pipe()
-        resources.enter_context(self._connection)
-        environment = with_hash_seed(variables(start.process.started_by, start.process.first_gpu))
-        with child_end:
-            self._process = start_module(
-                "umbel.client.scripts",
-                [str(child_end.fileno())],
-                environment,
-                safe_path=True,
-                pass_fds=[child_end.fileno(), start.shared.descriptor] if start.shared else [child_end.fileno()],
-                stdin=None if self._has_terminal else subprocess.DEVNULL,
-                stdout=output if folder else subprocess.DEVNULL,
-                stderr=errors,
-            )
+        ours, theirs = socket.socketpair()
+        self._connection = ScriptConnection(ours)
+        resources.callback(self._connection.close)
+        with theirs, open(os.devnull, "r+b") as null:
+            stdin = None if self._has_terminal else null
+            self._process = _spawn(start, theirs, (stdin, output if folder else null, errors))
         # These run in reverse order: first kill, then wait.
         resources.callback(self._process.wait)
         resources.callback(self._process.kill)
@@ -147,7 +144,7 @@ class ScriptProcess:
             self._connection.send(request)
             while not isinstance(message := self._receive(counter), Answer):
                 if isinstance(message, NamedArray):
-                    take(*message)
+                    take(message.name, np.require(message.array, requirements="W"))
                 elif isinstance(message, TopReached):
                     at_top(message.folder)
                 elif isinstance(message, Remark):
@@ -176,12 +173,12 @@ class ScriptProcess:
             raise
 
     def _receive(self, counter: StepCounter) -> Any:
-        while not self._connection.poll(POLL_SECONDS):
-            if self._process.poll() is not None and not self._connection.poll():  # its workers keep the pipe open
+        while not self._connection.has_message(POLL_SECONDS):
+            if self._process.poll() is not None and not self._connection.has_message():  # its workers keep it open
                 raise EOFError
             if not counter.stopped and counter.stop_here():
                 self._connection.send(STOP)
-        message = self._connection.recv()
+        message = self._connection.receive()
         if not isinstance(message, EndedBadly):
             return message
         if self._has_terminal and message.exception == BdbQuit.__name__:
@@ -194,6 +191,32 @@ class ScriptProcess:
         refused = SpoiledModel if message.spoils_model else FinalError if message.is_final else Unsuitable
         kind = refused if message.misuse else failed
         raise _attach_failure(kind(message.text), message.reason, message.exception)
+
+
+def script_environment(started_by: StartedBy, first_gpu: int = 0) -> dict[str, str]:
+    return with_hash_seed(variables(started_by, first_gpu))
+
+
+def _spawn(
+    start: ScriptStart, connection: socket.socket, streams: tuple[IO[Any] | None, ...]
+) -> BlockingFork | subprocess.Popen[bytes]:
+    """Starts the script's process. It is forked if there is a fork server, unless it has a GPU or other ranks."""
+    environment = script_environment(start.process.started_by, start.process.first_gpu)
+    server = forks.for_user_code()
+    if server and (start.place or has_gpus(environment)):
+        server = None
+    stdin, stdout, stderr = (stream.fileno() if stream else None for stream in streams)
+    command = Command(
+        "umbel.client.scripts",
+        [str(connection.fileno())],
+        environment,
+        streams=(stdin, stdout, stderr),
+        descriptors=[connection.fileno(), start.shared.descriptor] if start.shared else [connection.fileno()],
+        # Only the run on the sample tells the fork server what to import, so that no silo's data has a say in that.
+        fork_server=server if start.process.started_by is StartedBy.SERVER else None,
+        safe_path=True,
+    )
+    return spawn_blocking(command, server)
 
 
 def _is_valid_answer(answer: Answer, task: ScriptTask) -> bool:

@@ -13,7 +13,7 @@ import sys
 
 from umbel.common.contracts import exit_codes
 from umbel.common.imports import without_collection
-from umbel.common.processes import lifeline, scheduler
+from umbel.common.processes import forks, lifeline, scheduler
 
 
 class EnabledLogger(logging.Logger):
@@ -37,6 +37,7 @@ def show_logs() -> None:
 
 def main() -> int:
     lifeline.hold()
+    forks.inherit()
     scheduler.survive_term()
     connection, *shared = (int(number) for number in sys.argv.pop().split(","))
     for descriptor in (connection, *shared):

@@ -1,7 +1,7 @@
 """Starts ``python -m MODULE`` with a lifeline, so that the user's code in it never outlives the process that asked.
 
-This is for callers without an event loop; the others use `spawn`. What parent and child say to each other is up to
-them. The module has to call `lifeline.hold` before it loads the user's code.
+This is for callers that need neither an event loop nor a fork; the others use `spawn`. What parent and child
+say to each other is up to them. The module has to call `lifeline.hold` before it loads the user's code.
 """
 
 from __future__ import annotations

@@ -6,11 +6,14 @@ import asyncio
 import contextlib
 import json
 import os
+import select
 import signal
 import socket
+import subprocess
 import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from typing import Any
 
 from umbel.common.processes import forks, lifeline
 
@@ -24,6 +27,7 @@ class Command:
         descriptors: Other file descriptors to pass, under the same numbers.
         own_group: Whether the child leads a new process group instead of joining this process's group.
         fork_server: The socket to the fork server for the user's code, if the child should inherit it.
+        safe_path: Whether the working directory is left out of the child's ``sys.path``, as by ``python -P``.
     """
 
     module: str
@@ -33,6 +37,11 @@ class Command:
     descriptors: Sequence[int] = ()
     own_group: bool = False
     fork_server: socket.socket | None = None
+    safe_path: bool = False
+
+    @property
+    def words(self) -> list[str]:
+        return [sys.executable, *(["-P"] if self.safe_path else []), "-m", self.module, *self.arguments]
 
     def inherited(self) -> tuple[dict[str, str], list[int]]:
         """Returns the whole environment of the process, and all its descriptors other than the streams."""
@@ -57,9 +66,9 @@ class Forked:
     async def _await_end(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> int:
         with contextlib.closing(writer):
             try:
-                self.returncode = int(json.loads(await reader.readline())["code"])
-            except (OSError, ValueError):  # the keeper was killed, and the kernel kills the process with it
-                self.returncode = -signal.SIGKILL
+                self.returncode = _exit_code(await reader.readline())
+            except OSError:
+                self.returncode = _exit_code(b"")
         return self.returncode
 
     async def wait(self) -> int:
@@ -77,6 +86,42 @@ class Forked:
         self.send_signal(signal.SIGKILL)
 
 
+class BlockingFork:
+    """The same for callers without an event loop, with the methods of `subprocess.Popen` that Umbel uses.
+
+    Raises:
+        OSError: No process was started.
+    """
+
+    def __init__(self, command: Command, server: socket.socket) -> None:
+        with _request(command, server) as connection, contextlib.ExitStack() as unless_started:
+            # Without a buffer, which could hide the exit code from `poll`.
+            self._keeper = unless_started.enter_context(connection.makefile("rb", buffering=0))
+            self.pid = _pid(self._keeper.readline())
+            unless_started.pop_all()
+        self.returncode: int | None = None
+
+    def poll(self) -> int | None:
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            return self.wait(0)
+        return None
+
+    def wait(self, timeout: float | None = None) -> int:
+        if self.returncode is None:
+            ended = select.poll()
+            ended.register(self._keeper, select.POLLIN)
+            if not ended.poll(timeout and timeout * 1000):
+                raise subprocess.TimeoutExpired(str(self.pid), timeout or 0)
+            with self._keeper:
+                self.returncode = _exit_code(self._keeper.readline())
+        return self.returncode
+
+    def kill(self) -> None:
+        if self.poll() is None:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(self.pid, signal.SIGKILL)
+
+
 Spawned = Forked | asyncio.subprocess.Process
 
 
@@ -89,25 +134,35 @@ async def spawn(command: Command, server: socket.socket | None) -> Spawned:
     if server is not None:
         with contextlib.suppress(OSError):  # the server has ended, or the system has no descriptors left for it
             return await _fork(command, server)
+    return await asyncio.create_subprocess_exec(*command.words, **_popen_options(command))
+
+
+def spawn_blocking(command: Command, server: socket.socket | None) -> BlockingFork | subprocess.Popen[bytes]:
+    """Does the same as `spawn` without an event loop. On Linux, a new interpreter ends with the calling thread."""
+    if server is not None:
+        with contextlib.suppress(OSError):
+            return BlockingFork(command, server)
+    return subprocess.Popen(command.words, **_popen_options(command))
+
+
+def _popen_options(command: Command) -> dict[str, Any]:
     environment, descriptors = command.inherited()
-    stdin, stdout, stderr = command.streams
-    return await asyncio.create_subprocess_exec(
-        *(sys.executable, "-m", command.module, *command.arguments),
-        stdin=stdin,
-        stdout=stdout,
-        stderr=stderr,
-        pass_fds=descriptors,
-        env=environment,
-        process_group=0 if command.own_group else None,
-    )
+    streams = dict(zip(("stdin", "stdout", "stderr"), command.streams, strict=True))
+    return {**streams, "pass_fds": descriptors, "env": environment, "process_group": 0 if command.own_group else None}
 
 
 async def _fork(command: Command, server: socket.socket) -> Forked:
-    """Asks the fork server to start the command.
+    """Raises OSError if no process was started."""
+    reader, writer = await asyncio.open_connection(sock=_request(command, server))
+    with contextlib.ExitStack() as unless_started:
+        unless_started.callback(writer.close)
+        pid = _pid(await reader.readline())
+        unless_started.pop_all()
+    return Forked(pid, reader, writer)
 
-    Raises:
-        OSError: No process was started.
-    """
+
+def _request(command: Command, server: socket.socket) -> socket.socket:
+    """Asks the fork server to start the command. Returns the connection to the keeper."""
     environment, descriptors = command.inherited()
     request = {
         "module": command.module,
@@ -116,19 +171,27 @@ async def _fork(command: Command, server: socket.socket) -> Forked:
         "directory": os.getcwd(),
         "numbers": [0, 1, 2, *descriptors],
         "group": 0 if command.own_group else os.getpgrp(),
+        "safe_path": command.safe_path,
     }
     streams = [own if given is None else given for own, given in enumerate(command.streams)]
     ours, theirs = socket.socketpair()
-    with theirs:
-        theirs.setblocking(True)  # whatever default timeout the caller of `umbel.run` has set
-        reader, writer = await asyncio.open_connection(sock=ours)
-        with contextlib.ExitStack() as unless_started:
-            unless_started.callback(writer.close)
+    with contextlib.ExitStack() as unless_sent:
+        unless_sent.enter_context(ours)
+        with theirs:  # closed here, so that the connection ends if the server does
+            for end in (ours, theirs):
+                end.setblocking(True)  # whatever default timeout the caller of `umbel.run` has set
             socket.send_fds(server, [forks.START], [theirs.fileno(), *streams, *descriptors])
-            theirs.close()  # so that the connection ends if the server does
-            writer.write(json.dumps(request).encode() + b"\n")
-            pid = json.loads(await reader.readline() or "{}").get("pid")
-            if pid is None:
-                raise ConnectionError("the fork server did not start a process")
-            unless_started.pop_all()
-    return Forked(pid, reader, writer)
+        ours.sendall(json.dumps(request).encode() + b"\n")
+        unless_sent.pop_all()
+    return ours
+
+
+def _pid(line: bytes) -> int:
+    if not line:
+        raise ConnectionError("the fork server did not start a process")
+    return int(json.loads(line)["pid"])
+
+
+def _exit_code(line: bytes) -> int:
+    """Without a line, the keeper was killed, and the kernel kills the process with it."""
+    return int(json.loads(line)["code"]) if line else -signal.SIGKILL

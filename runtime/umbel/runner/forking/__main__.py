@@ -1,38 +1,42 @@
-"""``python -m umbel.runner.forking DESCRIPTOR MODULES FOLDER PADDING``: a fork server.
+"""``python -m umbel.runner.forking DESCRIPTOR MODULES FOLDERS PADDING``: a fork server.
 
-It imports the modules, and then answers the messages on the socket until that is closed. FOLDER has the user's modules;
-it is empty if the forks run none of them.
+It imports the modules, and then answers the messages on the socket until that is closed. FOLDERS is a JSON list of
+the folders with the user's modules.
 """
 
 from __future__ import annotations
 
 import contextlib
-import importlib
+import importlib.util
+import json
 import os
-import runpy
+import pickle
+import random
 import socket
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from importlib.machinery import PathFinder
+from typing import Any
 
 from umbel.common.imports import without_collection
 from umbel.common.processes import forks, lifeline
 from umbel.runner.forking import keeper, renewal
 
 MAX_DESCRIPTORS = 32  # of one request
+MAX_MESSAGE_BYTES = 4096
 
 
-def serve(requests: socket.socket, modules: Iterable[str], folder: str) -> renewal.ForkRequest:
+def serve(requests: socket.socket, modules: Iterable[str], folders: Sequence[str]) -> renewal.ForkRequest:
     """Returns only in a forked process, with the request for it."""
     before = dict(os.environ)
-    _import(modules, folder)
+    _import(modules, folders)
     while True:
-        message, descriptors, _, _ = socket.recv_fds(requests, 1, MAX_DESCRIPTORS)
+        message, descriptors, _, _ = socket.recv_fds(requests, MAX_MESSAGE_BYTES, MAX_DESCRIPTORS)
         if not message:
             _reap(0)  # so that the CPU time of all forks counts for the run
             os._exit(0)
         if message != forks.START:
-            _import([forks.SHARED[message[0]]], folder)
+            _share(message.decode(), folders)
         elif os.fork() == 0:
             requests.close()
             set_by_imports = {name: value for name, value in os.environ.items() if before.get(name) != value}
@@ -51,7 +55,24 @@ class _NoUserCode:
             os._exit(1)
 
 
-def _import(modules: Iterable[str], folder: str) -> None:
+def _share(module: str, folders: Sequence[str]) -> None:
+    """Imports a module for the user's code. Ends this process if the import has drawn from a default generator: a new
+    Python seeds those before its imports, and would go on with other numbers than a fork."""
+    if module in sys.modules:
+        return
+    before = _generator_states()
+    _import([module], folders)
+    torch = sys.modules.get("torch")
+    is_fresh = not torch or torch.get_rng_state().equal(torch.Generator().manual_seed(torch.initial_seed()).get_state())
+    if _generator_states() != before or not is_fresh:
+        os._exit(1)
+
+
+def _generator_states() -> bytes:
+    return pickle.dumps((random.getstate(), sys.modules["numpy.random"].get_state()))
+
+
+def _import(modules: Iterable[str], folders: Sequence[str]) -> None:
     """Imports the modules, and ends this process if forks would then differ from new Pythons."""
     descriptors = len(os.listdir("/proc/self/fd"))
     guard = _NoUserCode()
@@ -63,7 +84,7 @@ def _import(modules: Iterable[str], folder: str) -> None:
     # A fork has none of the threads, and would share open files with all others. A started CUDA has both.
     if len(os.listdir("/proc/self/task")) > 1 or len(os.listdir("/proc/self/fd")) > descriptors:
         os._exit(1)
-    if folder and _hides_a_module(folder):
+    if any(map(_hides_a_module, folders)):
         os._exit(1)
 
 
@@ -85,13 +106,23 @@ def _reap(options: int) -> None:
             pass
 
 
+def _run_as_main(name: str, arguments: Sequence[str]) -> None:
+    """Does what ``python -m`` does. `runpy` would restore ``sys.argv`` and ``__main__`` before the exit handlers."""
+    spec: Any = importlib.util.find_spec(name)
+    if spec.submodule_search_locations:
+        spec = importlib.util.find_spec(f"{name}.__main__")
+    module = sys.modules["__main__"] = importlib.util.module_from_spec(spec)
+    module.__name__ = "__main__"
+    sys.argv = [spec.origin, *arguments]
+    exec(spec.loader.get_code(spec.name), vars(module))
+
+
 def main() -> None:
     lifeline.hold()
-    descriptor, modules, folder, _ = sys.argv[1:]
-    request = serve(socket.socket(fileno=int(descriptor)), modules.split(","), folder)
+    descriptor, modules, folders, _ = sys.argv[1:]
+    request = serve(socket.socket(fileno=int(descriptor)), modules.split(","), json.loads(folders))
     # The fork ends as every Python does: it waits for its threads, runs its exit handlers and flushes its files.
-    sys.argv = ["-m", *request.arguments]
-    runpy.run_module(request.module, run_name="__main__", alter_sys=True)
+    _run_as_main(request.module, request.arguments)
 
 
 if __name__ == "__main__":

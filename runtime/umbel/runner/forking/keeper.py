@@ -14,7 +14,7 @@ import socket
 from collections.abc import Mapping, Sequence
 from typing import NoReturn
 
-from umbel.common.processes import lifeline, orphans
+from umbel.common.processes import hash_seed, lifeline, orphans
 from umbel.runner.forking import renewal
 
 # Slurm and systemd send these to all processes of a job. The keeper outlasts them, because its end would kill the
@@ -34,6 +34,8 @@ def start(descriptors: Sequence[int], set_by_imports: Mapping[str, str]) -> rene
     passed = descriptors[1:]
     with connection.makefile("rb") as stream:
         request = renewal.ForkRequest(**json.loads(stream.readline()))
+    if request.environment.get(hash_seed.VARIABLE) != os.environ.get(hash_seed.VARIABLE):
+        os._exit(0)  # only a new Python can have another seed
     keeper = os.getpid()
     orphans.inherit_orphans(True)
     pid = os.fork()

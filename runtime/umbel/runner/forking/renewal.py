@@ -23,6 +23,7 @@ class ForkRequest(NamedTuple):
     Attributes:
         numbers: The numbers to give to the file descriptors that came with the request.
         group: The process group to join, or 0 for a new one.
+        safe_path: Whether ``directory`` stays off the import path, as with ``python -P``.
     """
 
     module: str
@@ -31,12 +32,15 @@ class ForkRequest(NamedTuple):
     directory: str
     numbers: list[int]
     group: int
+    safe_path: bool
 
 
 def renew(request: ForkRequest, variables: Mapping[str, str]) -> None:
     """Gives this process all that the request asks for but the descriptors. ``variables`` are set in addition."""
     os.setpgid(0, request.group)
     os.chdir(request.directory)
+    if not sys.flags.safe_path:  # then the fork server's own working directory comes first
+        sys.path[:1] = [] if request.safe_path else [request.directory]
     os.environ.clear()
     os.environ.update({**request.environment, **variables})
     sys.orig_argv = [sys.executable, "-m", request.module, *request.arguments]

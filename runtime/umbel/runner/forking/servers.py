@@ -4,16 +4,22 @@ from __future__ import annotations
 
 import contextlib
 import fcntl
+import json
 import os
 import socket
 import subprocess
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
+from umbel.common.processes import forks
 from umbel.common.processes.popen import start_module
 from umbel.errors import CliError
 from umbel.runner import variables
+
+if TYPE_CHECKING:  # `ahead` runs before the command's slow imports
+    from umbel.job import Spec
 
 SWITCH = "UMBEL_FORK"
 END_SECONDS = 2.0  # a fork server needs longer only if it is in the middle of an import
@@ -23,6 +29,10 @@ SERVER = ("umbel.cli.start", "umbel.cli.main", "umbel.cli.server", "umbel.server
 CLIENT = ("umbel.cli.start", "umbel.cli.main", "umbel.cli.client")
 TRANSPORTS = {"grpcs": "umbel.wire.grpc.transport", "https": "umbel.wire.http.transport"}
 USER_CODE = ("umbel.client.usercode.request_loop", "numpy.random")
+SCRIPT = ("umbel.client.scripts.start", "umbel.script.evaluating_run", "umbel.script.loop_run", "numpy.random")
+ANALYSIS = ("umbel.client.usercode.question_requests", "umbel.analytics.driver", "umbel.tables.table")
+# pandas imports pyarrow, whose allocator would start a thread that no fork inherits.
+NO_THREADS = {"JE_ARROW_MALLOC_CONF": "background_thread:false"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,14 +61,16 @@ class _ForkServer:
     """A running fork server. Its output is discarded: if it fails, the process that is started in place of a fork
     reports the same error."""
 
-    def __init__(self, modules: Sequence[str], folder: str = "") -> None:
-        self.socket, theirs = map(_above_streams, socket.socketpair())
+    def __init__(
+        self, modules: Sequence[str], folders: Sequence[str] = (), environment: Mapping[str, str] | None = None
+    ) -> None:
+        self.socket, theirs = map(_above_streams, socket.socketpair(type=socket.SOCK_SEQPACKET))
         with theirs:
-            arguments = (str(theirs.fileno()), ",".join(modules), folder, " " * TITLE_BYTES)
+            arguments = (str(theirs.fileno()), ",".join(modules), json.dumps(folders), " " * TITLE_BYTES)
             self._process = start_module(
                 "umbel.runner.forking",
                 arguments,
-                variables.for_children(),
+                {**(environment or variables.for_children()), **NO_THREADS},
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
@@ -98,23 +110,37 @@ def ahead() -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def started(folder: str, scheme: str, *, trains: bool) -> Iterator[ForkServers]:
+def started(folder: str, scheme: str, spec: Spec) -> Iterator[ForkServers]:
     """Runs the fork servers during the block.
 
     Args:
         folder: The folder with the user's modules.
         scheme: The scheme of the URL that clients connect to.
-        trains: False for an analysis or a program. Its code needs a Python with a fixed hash seed, and is never forked.
     """
     if not wanted():
         yield ForkServers()
         return
+    modules = (*USER_CODE, *(SCRIPT if spec.app.script else ()), *(ANALYSIS if spec.analysis else ()))
     with contextlib.ExitStack() as stack:
         yield ForkServers(
             server=stack.enter_context(_ahead.pop() if _ahead else _ForkServer(SERVER)),
             clients=stack.enter_context(_ForkServer((*CLIENT, TRANSPORTS[scheme]))),
-            user_code=stack.enter_context(_ForkServer(USER_CODE, folder)) if trains else None,
+            user_code=stack.enter_context(_ForkServer(modules, _folders(folder, spec))),
         )
+
+
+@contextlib.contextmanager
+def for_scripts(folder: str, spec: Spec, environment: Mapping[str, str]) -> Iterator[None]:
+    """Runs a fork server for the scripts that this process starts with ``environment`` during the block."""
+    is_useful = spec.app.script and wanted()
+    server = _ForkServer(SCRIPT, _folders(folder, spec), environment) if is_useful else contextlib.nullcontext()
+    with server as connection, forks.using(connection):
+        yield
+
+
+def _folders(folder: str, spec: Spec) -> list[str]:
+    """Returns the folders that the user's code has on its import path."""
+    return [folder, os.path.dirname(os.path.join(folder, spec.app.script))] if spec.app.script else [folder]
 
 
 def _above_streams(end: socket.socket) -> socket.socket:

@@ -14,8 +14,10 @@ from pathlib import Path
 from typing import Any, Protocol, TypeVar
 
 from umbel.aggregation.departures import explain_once
+from umbel.client.environment.user_process import StartedBy
 from umbel.client.loader import LoadError, imports_from, load
 from umbel.client.scripts.client import ScriptClient
+from umbel.client.scripts.process import script_environment
 from umbel.common import files
 from umbel.common.contracts import job_states
 from umbel.common.contracts.failure_codes import FailureCode
@@ -38,6 +40,7 @@ from umbel.runner import datasets, final_rows
 from umbel.runner.advising_presenter import threshold_text
 from umbel.runner.alone.local import with_simulated_trials
 from umbel.runner.directory import RunDirectory
+from umbel.runner.forking import servers
 from umbel.runner.measuring import measuring
 from umbel.runner.model_records import write_model_records
 from umbel.runner.planning.pool_size import describe_shortage
@@ -192,7 +195,8 @@ def simulate(
         write_report(run)
         return SimulationResult(outcome=job_states.STOPPED, reason="", rounds=0, recent=(), seconds=0.0, simulated=0.0)
     try:
-        with _logged(log), imports_from(source):
+        fork_server = servers.for_scripts(source, plan.job.spec, script_environment(StartedBy.SIMULATION))
+        with _logged(log), imports_from(source), fork_server:
             plan = prepared(plan, run.server_state, source, presenter.note)
             return _train(run, plan, presenter, replace(machines, source=source, log=str(log)), faults)
     except UmbelError as error:

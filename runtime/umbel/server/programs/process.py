@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from umbel.common.contracts import job_states
+from umbel.common.processes import forks
 from umbel.common.processes.child import FIXED_HASHES, Child, StartedProcess, start_process
 from umbel.common.processes.spawn import Command
 from umbel.errors import UmbelError
@@ -32,7 +33,7 @@ async def _start(connection: socket.socket) -> StartedProcess:
     descriptor = connection.fileno()
     environment = {**os.environ, **FIXED_HASHES}
     command = Command("umbel.programs.at_server", (str(descriptor),), environment, descriptors=(descriptor,))
-    return await start_process(command)
+    return await start_process(command, forks.for_user_code())
 
 
 class ProgramProcess:

@@ -1,0 +1,171 @@
+"""Scripts of local runs and simulations are forks, and find in them what they find in a new interpreter."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import textwrap
+from pathlib import Path
+from typing import Any
+
+import psutil
+import pytest
+
+from umbel.common.processes import forks
+
+from .study import Study
+
+pytestmark = [pytest.mark.process, pytest.mark.skipif(sys.platform != "linux", reason="only Linux forks")]
+
+# Prints what it finds as the last line of a file beside its data. The file is never closed, so that only a regular exit
+# writes it.
+OBSERVER = """
+import atexit, json, os, pathlib, random, signal, sys, threading
+import numpy as np
+from umbel import script
+{first}
+found = dict(
+    argv=sys.argv,
+    path=sys.path,
+    environment={{name: value for name, value in os.environ.items() if name not in ("PWD", "UMBEL_FORK")}},
+    directory=os.path.basename(os.getcwd()),
+    main=[__name__, __file__, sys.modules["__main__"].__dict__ is globals()],
+    threads=[threading.active_count(), len(os.listdir("/proc/self/task"))],
+    descriptors=len(os.listdir("/proc/self/fd")),
+    handlers=[str(signal.getsignal(number)) for number in sorted(signal.valid_signals())],
+    streams=[(repr(it), it.line_buffering, it.write_through) for it in (sys.stdin, sys.stdout, sys.stderr)],
+    hash=hash("patient"),
+    draws=[random.random(), np.random.rand()],
+    debugger=sys.breakpointhook.__qualname__,
+    forked="umbel.runner.forking" in pathlib.Path(f"/proc/{{os.getppid()}}/cmdline").read_text(),
+    more=globals().get("more"),
+)
+model = dict(w=np.zeros(2))
+for epoch in script.rounds(range(1), model, examples=20):
+    file = open(pathlib.Path(sys.argv[1], "found.json"), "w")
+    atexit.register(json.dump, found, file)
+    model["w"] += [random.random(), np.random.rand()]
+"""
+
+
+def observe(study: Study, command: str, first: str = "", script: str = "observer.py") -> dict[str, Any]:
+    """Returns what the first silo's script has found, and the job's model."""
+    (study.folder / script).write_text(OBSERVER.format(first=textwrap.dedent(first)))
+    model = getattr(study, command)(script, "{data}", seed=3).model["w"].tolist()
+    return {**json.loads((study.data["silo-1"] / "found.json").read_text()), "model": model}
+
+
+@pytest.mark.parametrize("command", ["run", "simulate"])
+def test_a_forked_script_is_like_a_new_python(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: str) -> None:
+    study = Study(tmp_path, [1])
+    forked = observe(study, command)
+    monkeypatch.setenv("UMBEL_FORK", "0")
+    plain = observe(study, command)
+    assert (forked.pop("forked"), plain.pop("forked")) == (True, False)
+    assert forked == plain
+
+
+@pytest.mark.parametrize(("visible", "is_forked"), [("0", False), ("", True)])
+def test_a_script_with_a_gpu_is_not_forked(tmp_path: Path, monkeypatch, visible: str, is_forked: bool) -> None:
+    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", visible)
+    assert observe(Study(tmp_path, [1]), "simulate")["forked"] == is_forked
+
+
+def test_a_module_beside_the_script_is_not_hidden_by_one_that_the_fork_server_has(tmp_path: Path) -> None:
+    study = Study(tmp_path, [1])
+    (study.folder / "code").mkdir()
+    (study.folder / "code/runpy.py").touch()
+    assert not observe(study, "simulate", script="code/observer.py")["forked"]
+
+
+@pytest.mark.parametrize(
+    ("library", "is_forked"),
+    [
+        ("", True),
+        ("import threading; threading.Thread(target=threading.Event().wait, daemon=True).start()", False),
+        ("file = open(__file__)", False),
+        ("import random; random.random()", False),
+        ("import numpy; numpy.random.rand()", False),
+        ("import os, sys\nif 'forking' in sys.argv[0]: os.abort()", False),
+    ],
+)
+def test_a_library_that_is_unsafe_to_fork_costs_only_time(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, library: str, is_forked: bool
+) -> None:
+    """A few lines stand in for scikit-learn."""
+    (tmp_path / "site").mkdir()
+    (tmp_path / "site/sklearn.py").write_text(library)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path / "site"), prepend=os.pathsep)
+    found = observe(Study(tmp_path, [1]), "simulate", "more = 'sklearn' in sys.modules\nimport sklearn")
+    assert (found["forked"], found["more"]) == (is_forked, is_forked)
+
+
+HELD = """
+import os, pathlib, signal, subprocess, sys
+import numpy as np
+from umbel import script
+
+for epoch in script.rounds(range(1), dict(w=np.zeros(1)), examples=20):
+    worker = subprocess.Popen(["sleep", "600"], start_new_session=True)
+    pathlib.Path(sys.argv[2]).write_text(f"{os.getppid()} {os.getpid()} {worker.pid}")
+    signal.pause()
+"""
+
+
+def test_no_process_outlives_a_killed_simulation(tmp_path: Path) -> None:
+    study = Study(tmp_path, [1])
+    (study.folder / "held.py").write_text(HELD)
+    os.mkfifo(pipe := tmp_path / "pids")
+    job = study.manifest("held.py", "{data}", str(pipe))
+    command = [sys.executable, "-m", "umbel", "simulate", job, "--data", f"silo-1={study.data['silo-1']}"]
+    with psutil.Popen(command, cwd=tmp_path, stdout=subprocess.DEVNULL) as simulation:
+        pids = {int(word) for word in pipe.read_text().split()}
+        family = simulation.children(recursive=True)
+        simulation.kill()
+    assert pids < {process.pid for process in family}  # the keeper, the script and its worker, and the fork server
+    _, left = psutil.wait_procs(family, timeout=60)
+    assert [process for process in left if process.status() != psutil.STATUS_ZOMBIE] == []
+
+
+LIBRARIES = """
+early = sorted({"torch", "transformers.trainer", "lightning", "pandas"} & sys.modules.keys())
+import importlib.util, gc, zlib
+import pandas, scipy.stats, sklearn.ensemble
+from transformers import Trainer
+import lightning, peft, pytorch_lightning, torch
+if importlib.util.find_spec("torchvision"):
+    import torchvision
+
+def state(it):
+    if type(it) is random.Random:
+        return it.getstate()
+    if type(it) is np.random.RandomState:
+        return it.get_state()[1].tolist()
+    if type(it) is np.random.Generator:
+        return it.bit_generator.state
+    if type(it) is torch.Generator:
+        return it.get_state().tolist()
+
+defaults = (random.random.__self__, np.random.rand.__self__, torch.default_generator)
+everything = {id(it): it for holder in gc.get_objects() for it in gc.get_referents(holder)}
+everything |= {id(it): it for module in list(sys.modules.values()) for it in getattr(module, "__dict__", {}).values()}
+states = [state(it) for it in everything.values() if not any(it is default for default in defaults)]
+more = dict(early=early, draw=torch.rand(1).item(), states=[zlib.crc32(repr(it).encode()) for it in states if it])
+"""
+
+
+@pytest.mark.frameworks
+def test_silos_share_the_libraries_and_none_of_their_generators(tmp_path: Path, monkeypatch) -> None:
+    """A generator may be the same in two forks only if it is so in a new interpreter too, since its seed is fixed."""
+    assert all(package in LIBRARIES for package in forks.SHARED)
+    study = Study(tmp_path, [1, 2])
+    forked = observe(study, "simulate", "import gc; gc.unfreeze()" + LIBRARIES)
+    other = json.loads((study.data["silo-2"] / "found.json").read_text())
+    assert forked["more"]["early"] == ["lightning", "pandas", "torch", "transformers.trainer"]
+    monkeypatch.setenv("UMBEL_FORK", "0")
+    plain = observe(Study(tmp_path / "plain", [1]), "simulate", LIBRARIES)
+    assert forked["more"]["states"]
+    assert set(forked["more"]["states"]) & set(other["more"]["states"]) <= set(plain["more"]["states"])
+    assert (forked["draws"], forked["more"]["draw"]) == (plain["draws"], plain["more"]["draw"])
