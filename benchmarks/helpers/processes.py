@@ -17,6 +17,7 @@ import yaml
 from umbel.job import load, resolve
 from umbel.privacy.terms import JobTerms, PrivacyFile
 from umbel.wire import pki
+from umbel_operator.hub.manifests.pod import MEMORY
 
 HELPERS = Path(__file__).parent  # a job's processes import their workload from here
 ROOT = HELPERS.parents[1]
@@ -127,8 +128,15 @@ class Server:
 
 
 def start(arguments: Sequence[str], log: Path, runtime: Path | None = None, **more: str) -> subprocess.Popen[bytes]:
+    """Starts a command of Umbel's. A server gets the allocator's settings of a real pod."""
     path = os.pathsep.join(str(it) for it in (runtime, HELPERS, os.environ.get("PYTHONPATH")) if it)
-    environment = {**os.environ, "PYTHONPATH": path, **ONE_THREAD, **more}
+    environment = {
+        **os.environ,
+        "PYTHONPATH": path,
+        **ONE_THREAD,
+        **(MEMORY if arguments[0] == "server" else {}),
+        **more,
+    }
     command = [sys.executable, "-m", "umbel", *arguments]
     with log.open("wb") as errors:
         return subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=errors, env=environment)
