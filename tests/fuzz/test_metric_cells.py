@@ -136,7 +136,7 @@ def test_unmasked_sums(kind, edits) -> None:
     cells = {0: 40, 1: 20, 2: int(kind == "concordance"), 3: 0} if kind in FOUR_NUMBERS else {0: 20, 1: 20}
     one_silo.add(40, read_cells(kind, cells) if kind else {"loss": 0.5})
     entry = census.encode_entry(census.describe_metrics(one_silo), NAMES).tobytes()
-    layout = MetricWords([entry] * 3, NAMES, 3, 3, [entry] * 3)
+    layout = MetricWords([entry] * 3, NAMES, 3, 3)
     honest = (3 * layout.encode(one_silo)).tobytes()
     total = damage(honest, [(place, None, inserted) for place, _, inserted in edits])[: len(honest)]
     if layout.decode(np.frombuffer(total, np.uint64), 3, unmasked):

@@ -266,12 +266,7 @@ class MaskingSilo:
         terms = self.terms
         entries = silo_sum.census.values()
         layout = MetricWords(
-            silo_sum.keys,
-            terms.sent_metrics,
-            terms.threshold,
-            terms.min_cohort,
-            entries,
-            evaluation=self._evaluation_census,
+            entries, terms.sent_metrics, terms.threshold, terms.min_cohort, evaluation=self._evaluation_census
         )
         open_sum.min_survivors = layout.min_survivors
         blocks = masks.mask_blocks([layout.encode(metrics)], silo_sum.take_masks(), layout.long_numbers())

@@ -93,12 +93,7 @@ class MetricSum(ServerSum):
         # Collecting has just begun. Only now is the census complete, and with it the length of the vectors.
         if self._layout is None:
             self._layout = MetricWords(
-                self.keys,
-                self._names,
-                self.context.threshold,
-                self._min_cohort,
-                self.census.values(),
-                evaluation=self._evaluation,
+                self.census.values(), self._names, self.context.threshold, self._min_cohort, evaluation=self._evaluation
             )
             self._total = np.zeros(self._layout.length + 1, np.uint64)  # the last word is the checksum
             self.deadline = now + self._patience

@@ -127,11 +127,10 @@ class MetricWords:
 
     def __init__(
         self,
-        silos: Collection[str],
+        entries: Collection[bytes],
         names: list[str],
         threshold: int,
         min_cohort: int,
-        entries: Collection[bytes],
         *,
         evaluation: EvaluationCensus | None = None,
     ) -> None:
@@ -142,7 +141,7 @@ class MetricWords:
         self._slots: list[MetricSlot] = []
         tallies = census.tally_entries(entries, names)
         # With 7 silos and a threshold of 5, two may drop out. A minCohort of 3 then needs 5 silos with the metric.
-        max_dropouts = len(silos) - threshold
+        max_dropouts = len(entries) - threshold
         for name in self._names:
             if name not in tallies:
                 continue
@@ -170,7 +169,7 @@ class MetricWords:
         self._gains = [name for name, silos in counts.items() if silos >= needed]
         self._rare_gains = {name: GainTotal(silos) for name, silos in counts.items() if silos < needed}
         # Nobody knows which silos have a gain, so each dropout may be one of them.
-        self.min_survivors = max((len(silos) - (counts[name] - needed) for name in self._gains), default=0)
+        self.min_survivors = max((len(entries) - (counts[name] - needed) for name in self._gains), default=0)
         self.length = self._gains_start + GAIN_LENGTH * len(self._gains)
 
     def _add_squares_and_rows(self, with_squares: Collection[str], plans: Mapping[str, RowPlan]) -> None:

@@ -38,7 +38,7 @@ def release(silos, *, masked=False, min_examples=11):
         reducer.add(len(rows[0]), {"c": metrics.concordance(*rows)})
     if masked:  # the encoding of a secure sum, whose masks cancel
         entries = [encode_entry(describe_metrics(reducer), ["c"]).tobytes() for reducer in reducers]
-        words = MetricWords(entries, ["c"], 3, 3, entries)
+        words = MetricWords(entries, ["c"], 3, 3)
         assert words.decode(sum(map(words.encode, reducers)), 3, total)
     return releaser.release("evaluate", 1, total).values
 

@@ -83,19 +83,14 @@ def to_message(job: FederatedJob, examples: int, metrics: Mapping[str, float]) -
 
 
 def release(
-    silos: Sequence[tuple[int, Mapping[str, float]]], *, older_silos: str = "", simulated: bool = False, **settings: Any
+    silos: Sequence[tuple[int, Mapping[str, float]]], simulated: bool = False, **settings: Any
 ) -> Released:
-    """With ``masks``, the silos' vectors are added without the masks, which would cancel.
-
-    Args:
-        older_silos: The one-letter names of those whose keys for a masked sum are of 0.9.0.
-        simulated: Whether to publish as a simulation does: with all digits, and also metrics that lack a silo.
-    """
+    """With ``masks``, the silos' vectors are added without the masks, which would cancel."""
     job = make_job(len(silos), sorted({name for _, metrics in silos for name in metrics}), **settings)
     terms = JobTerms.of(job)
     received = [(count, metrics_of(to_message(job, count, metrics), terms.metrics)) for count, metrics in silos]
     recorder = Recorder(job, frozenset(), FIXED_NOISE, 0.0, simulated=simulated)
-    unmasked = _add_vectors(terms, received, older_silos) if terms.secure_aggregation else None
+    unmasked = _add_vectors(terms, received) if terms.secure_aggregation else None
     if unmasked:
         recorder.take_unmasked(unmasked, evaluation=True)
     else:
@@ -133,7 +128,7 @@ def report_of(*history: records.Record) -> Report:
     return Report("study", "Complete", "AllRoundsCommitted", total=history[-1].round, settings={}, records=history)
 
 
-def _add_vectors(terms: JobTerms, received: Sequence[tuple[int, Mapping[str, float]]], older_silos: str) -> Reducer:
+def _add_vectors(terms: JobTerms, received: Sequence[tuple[int, Mapping[str, float]]]) -> Reducer:
     extra = EvaluationCensus(terms)
     reducers = [Reducer(terms.ranges, subgroups=with_missing(terms.subgroups)) for _ in received]
     entries = []
@@ -141,8 +136,7 @@ def _add_vectors(terms: JobTerms, received: Sequence[tuple[int, Mapping[str, flo
         reducer.add(*evaluation)
         entry = census.encode_entry(census.describe_metrics(reducer), terms.sent_metrics)
         entries.append(entry.tobytes() + extra.encode(reducer).tobytes())
-    keys = {silo: pb.SiloKeys(concordance_variance=silo not in older_silos) for silo in terms.silos}
-    layout = MetricWords(keys, terms.sent_metrics, terms.threshold, terms.min_cohort, entries, evaluation=extra)
+    layout = MetricWords(entries, terms.sent_metrics, terms.threshold, terms.min_cohort, evaluation=extra)
     total = Reducer(terms.ranges)
     assert layout.decode(np.sum([layout.encode(one) for one in reducers], axis=0), len(reducers), total)
     return total

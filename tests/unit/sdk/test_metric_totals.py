@@ -52,7 +52,7 @@ def under_masks(values: list[float], examples: int = 1000) -> ReleasedMetrics:
     for reducer, value in zip(own, values, strict=True):
         reducer.add(examples, {"m": value})
     entries = [encode_entry(describe_metrics(it), ["m"]).tobytes() for it in own]
-    layout = MetricWords(entries, ["m"], len(own), 3, entries)
+    layout = MetricWords(entries, ["m"], len(own), 3)
     assert layout.decode(sum(layout.encode(it) for it in own), len(own), total)
     return releaser.release("evaluate", 1, total)
 

@@ -99,7 +99,7 @@ def sum_as_words(reports: list[tuple[int, dict[str, float]]], threshold: int) ->
     for silo, (examples, metrics) in zip(silos, reports, strict=True):
         silo.add(examples, metrics)
     entries = [encode_entry(describe_metrics(silo), list(ranges)).tobytes() for silo in silos]
-    layout = MetricWords(entries, list(ranges), threshold, min_cohort=3, entries=entries)
+    layout = MetricWords(entries, list(ranges), threshold, min_cohort=3)
     total = Reducer(ranges)
     assert layout.decode(sum(layout.encode(silo) for silo in silos), len(silos), total)
     return layout, total

@@ -102,7 +102,7 @@ def test_metrics(seed: int) -> None:
             rmse = umbel.metrics.rmse(np.zeros(len(part)), part)
             reducer.add(len(part), dict(zip(ranges, [*values, rmse], strict=True)))
         entries = [encode_entry(describe_metrics(reducer), list(ranges)).tobytes() for reducer in own]
-        layout = MetricWords(entries, list(ranges), threshold=3, min_cohort=3, entries=entries)
+        layout = MetricWords(entries, list(ranges), threshold=3, min_cohort=3)
         both.append([[layout.encode(it)] for it in own])
     check_views(both, layout.long_numbers(), draw)
 
