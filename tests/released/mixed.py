@@ -73,12 +73,18 @@ class Federation:
         for silo in self._silos:
             self._start_silo(silo)
 
-    def _start_silo(self, silo: str) -> None:
+    def restart_ended_silo(self, silo: str) -> None:
+        """With --report, as under an agent, the client first asks the server which job this is."""
+        self._started[silo].wait()
+        self._start_silo(silo, "--report", self._folder / "ended.json")
+
+    def _start_silo(self, silo: str, *options: str | Path) -> None:
         datasets = {entry["name"]: entry["dataset"] for entry in self._job["spec"]["silos"]}
         self._start(
             silo,
             *("--server", self._endpoints()["federation"], "--server-name", SERVER_NAME),
             *("--client", self._job["spec"]["app"]["client"], "--silo", silo, "--dataset", datasets[silo]),
+            *options,
         )
 
     def exit_code(self, name: str) -> int:

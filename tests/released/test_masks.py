@@ -27,7 +27,7 @@ def test_updates_buffers_and_metrics_are_summed(release: Path, older: str, proce
     federation = start(processes, tmp_path, runtimes, buffer=True)
     for silo in SILOS:
         harness.wait_for((tmp_path / silo / "finished").exists, f"the end of {silo}")
-    federation.restart("a")
+    federation.restart_ended_silo("a")
     federation.wait_for("a", "the final model belongs to this job")
     result = federation.result()
     assert result.models["b"]["w"].tolist() == [MEAN]
