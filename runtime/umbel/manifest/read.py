@@ -16,8 +16,9 @@ from umbel.manifest.document import parse as parse_yaml
 from umbel.manifest.document import read
 from umbel.manifest.errors import Fault, JobError, kind, path_of, shown
 from umbel.manifest.fields.job import DEFAULTS_RELEASE, FederatedJob
-from umbel.manifest.migration import CHANGES, DEFAULTS_OF_0_10, FIRST_DEFAULTS, migrate
+from umbel.manifest.migration import CHANGES, DEFAULTS_OF_0_10, migrate
 from umbel.manifest.pydantic_errors import faults_of
+from umbel.manifest.run_facts import upgrade_facts
 from umbel.manifest.stored import changed_arguments, codes_with_leading_zeros
 from umbel.manifest.yaml_io import Dumper
 
@@ -27,7 +28,7 @@ MAX_DEPTH = 32  # even the user's own settings nest only about a third as deep
 def load(path: Path) -> FederatedJob:
     """Read the manifest at ``path``. Raises JobError, also for a file that cannot be read."""
     facts = _facts_of_run(path)
-    if facts and not facts.get("sorted_config"):
+    if facts and not facts["sorted_config"]:
         return migrate(_validated(document(path)), defaults_of(path))  # its `config` keeps the original order
     job = parse(document(path))
     faults = list(changed_arguments(path)) if job.spec.app.args else []
@@ -41,7 +42,7 @@ def load(path: Path) -> FederatedJob:
 def defaults_of(path: Path) -> str:
     """Returns the release whose defaults the manifest at ``path`` has. The copy in a run's folder has the run's."""
     facts = _facts_of_run(path)
-    return str(facts.get("defaults", FIRST_DEFAULTS)) if facts else DEFAULTS_RELEASE
+    return str(facts["defaults"]) if facts else DEFAULTS_RELEASE
 
 
 def _facts_of_run(path: Path) -> dict[str, Any]:
@@ -50,7 +51,8 @@ def _facts_of_run(path: Path) -> dict[str, Any]:
         facts = json.loads(path.with_name("run.json").read_bytes())
     except (OSError, ValueError):
         return {}
-    return facts if path.name == "job.yaml" and isinstance(facts, dict) and "uid" in facts else {}
+    is_copy = path.name == "job.yaml" and isinstance(facts, dict) and "uid" in facts
+    return upgrade_facts(facts, path.parent) if is_copy else {}
 
 
 def parse(data: Mapping[str, Any]) -> FederatedJob:

@@ -10,11 +10,12 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from umbel.aggregation.partial_metrics import PARTIAL, coarsen_stored_evaluation
+from umbel.aggregation.partial_metrics import PARTIAL
 from umbel.aggregation.release import MISSING_SILO
 from umbel.common.contracts.final_results import add_results, read_results
 from umbel.core.round_record import PHASES
 from umbel.errors import CliError
+from umbel.report.upgrade import upgrade_record
 
 LOSS = "loss"
 ONLY_LOSS = "only the loss is shown"
@@ -71,9 +72,9 @@ class SiloResults:
         return self.kept_examples if metric in self.kept_metrics else self.examples
 
     @classmethod
-    def parse(cls, data: Mapping[str, Any], kept_by_round: Sequence[str] = ()) -> SiloResults:
-        """Builds the results from their JSON form. Before 0.10 only the round listed the metrics that it has kept."""
-        kept = data.get("keptMetrics", kept_by_round if "keptExamples" in data else ())
+    def parse(cls, data: Mapping[str, Any]) -> SiloResults:
+        """Builds the results from their JSON form."""
+        kept = data.get("keptMetrics", ())
         examples = None if data["examples"] is None else int(data["examples"])
         intervals = {str(name): [float(end) for end in ends] for name, ends in dict(data["intervals"]).items()}
         return cls(
@@ -180,12 +181,10 @@ class Record:
 def parse(data: Mapping[str, Any]) -> Record:
     """Builds a record from its JSON form. Missing numbers count as 0.
 
-    The test silos' results of an earlier release are coarsened like those of this one.
-
     Raises:
         KeyError, TypeError, ValueError: If ``data`` is not a record.
     """
-    data = coarsen_stored_evaluation(data)
+    data = upgrade_record(data)
     kept = tuple(str(name) for name in data.get("keptMetrics") or ())
     examples = data.get("examples")
     norm = data.get("updateNorm")
@@ -222,11 +221,11 @@ def parse(data: Mapping[str, Any]) -> Record:
         spread={str(name): _finite(values) for name, values in (data.get("spread") or {}).items()},
         update_error=float(data.get("updateError") or 0.0),
         best=bool(data.get("best")),
-        by_silo={str(silo): SiloResults.parse(own, kept) for silo, own in dict(data.get("bySilo") or {}).items()},
+        by_silo={str(silo): SiloResults.parse(own) for silo, own in dict(data.get("bySilo") or {}).items()},
         omitted=dict(data.get("omitted") or {}),
         subgroups=dict(data.get("subgroups") or {}),
         kept_metrics=kept,
-        external=SiloResults.parse(data["external"], kept) if data.get("external") else None,
+        external=SiloResults.parse(data["external"]) if data.get("external") else None,
     )
 
 

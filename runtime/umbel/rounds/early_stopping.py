@@ -52,7 +52,7 @@ class EarlyStopping:
     confirmed: int = 0
     silos: str = ""
     others: Mapping[str, list[float | None]] = field(default_factory=dict)
-    best_rounds: Mapping[str, int] = field(default_factory=dict)  # of the lowest losses, by digest; since 0.5
+    best_rounds: Mapping[str, int] = field(default_factory=dict)  # of the lowest losses, by digest
     rise: str = ""  # says that the latest loss is far above the lowest; empty if it is not
     risen: str | None = None  # the digest of the silos over which the loss has risen
 
@@ -187,5 +187,4 @@ class EarlyStopping:
 
     @classmethod
     def from_json(cls, data: Mapping[str, Any]) -> EarlyStopping:
-        """Reads files of earlier versions too. These have no losses, which are then counted from now on."""
         return cls(**{name: data[name] for name in cls.__slots__ if name in data})

@@ -20,7 +20,9 @@ from umbel.common.contracts import job_states
 from umbel.common.files import replace
 from umbel.core.round_record import INITIAL_FILE
 from umbel.errors import CliError
+from umbel.manifest.errors import JobError
 from umbel.manifest.read import defaults_of
+from umbel.manifest.run_facts import upgrade_facts
 from umbel.report.energy import settings as energy
 from umbel.report.units import quoted
 from umbel.rounds.saved_state import RESUMED, WARNINGS
@@ -137,9 +139,11 @@ class RunDirectory:
 
     @classmethod
     def open(cls, path: Path) -> Self:
-        """Open the directory of an earlier run. Raises CliError if it is not one."""
+        """Open the directory of an earlier run. Raises CliError if it is not one, or is of a newer release."""
         try:
-            facts = RunFacts(**json.loads((path / FACTS).read_text("utf-8")))
+            facts = RunFacts(**upgrade_facts(dict(json.loads((path / FACTS).read_text("utf-8"))), path))
+        except JobError as error:
+            raise CliError(str(error)) from None
         except (OSError, ValueError, TypeError) as error:
             raise CliError(f"{path} is not a run directory: it has no readable {FACTS}") from error
         return cls(path.resolve(), facts)

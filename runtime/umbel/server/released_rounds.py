@@ -8,7 +8,7 @@ from typing import Any
 
 from umbel.common.contracts.final_results import add_results
 from umbel.core.round_record import RoundRecord
-from umbel.server.curve import Point, curve_of, extended
+from umbel.server.curve import Point, extended
 
 ROUNDS_KEPT = 20  # history.jsonl has all of them
 
@@ -72,20 +72,15 @@ class ReleasedRounds:
 
     @classmethod
     def from_json(cls, data: Mapping[str, Any]) -> ReleasedRounds:
-        """Restores the values from the state file.
-
-        Args:
-            data: {} for a new job. Earlier releases did not write the keys ``best`` and ``curve``.
-        """
+        """Restores the values from the state file. ``data`` is {} for a new job."""
         if not data:
             return cls()
-        curve = tuple(data["curve"]) if "curve" in data else curve_of(data["rounds"])
         return cls(
             rounds=tuple(data["rounds"]),
             bytes=data["bytes"],
             latest=data["latest"],
-            best=data.get("best", {}),
-            curve=curve,
+            best=data["best"],
+            curve=tuple(data["curve"]),
             initial=data.get("initial", {}),
         )
 

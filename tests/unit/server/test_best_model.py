@@ -14,6 +14,7 @@ from umbel.core.round_record import RoundRecord
 from umbel.job import FederatedJob, parse, resolve
 from umbel.server.released_rounds import ReleasedRounds
 from umbel.server.storage.best_model import BestModel
+from umbel.server.storage.upgrade import upgrade_state
 
 from .things import SILOS, job
 
@@ -67,4 +68,4 @@ def test_it_is_released_with_its_round_and_stays_when_a_later_one_is_worse() -> 
     assert released.best == {"round": 1, "value": 0.5}
     assert ReleasedRounds.from_json(released.to_json()).best == released.best
     old = {name: value for name, value in released.to_json().items() if name != "best"}
-    assert ReleasedRounds.from_json(old).best == {}  # the state of a server that kept no best model
+    assert ReleasedRounds.from_json(upgrade_state({"board": old})["board"]).best == {}  # no best model was kept

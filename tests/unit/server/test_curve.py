@@ -10,6 +10,7 @@ import pytest
 from umbel.core.round_record import RoundRecord
 from umbel.server.curve import MOST_POINTS, curve_of
 from umbel.server.released_rounds import ReleasedRounds
+from umbel.server.storage.upgrade import upgrade_state
 
 
 def records(total: int, every: int = 1) -> list[dict[str, Any]]:
@@ -61,4 +62,4 @@ def test_the_curve_survives_a_restart_and_is_rebuilt_from_an_older_state() -> No
     saved = json.loads(json.dumps(released.to_json()))
     assert [point["round"] for point in ReleasedRounds.from_json(saved).curve] == list(range(1, 31))
     del saved["curve"]
-    assert ReleasedRounds.from_json(saved).curve == released.curve[-20:]
+    assert ReleasedRounds.from_json(upgrade_state({"board": saved})["board"]).curve == released.curve[-20:]

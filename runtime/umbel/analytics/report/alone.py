@@ -5,6 +5,7 @@ from __future__ import annotations
 import html
 
 from umbel.analytics.report.document import STYLE, step_section
+from umbel.analytics.report.upgrade import upgrade_result
 from umbel.analytics.report.wording import Wording
 from umbel.common.contracts.analysis_trial_result import TriedAnalysis
 from umbel.report import parts
@@ -23,8 +24,9 @@ LOAD_NOTHING = """<meta http-equiv="Content-Security-Policy" content="default-sr
 
 def page_of_trial(title: str, tried: TriedAnalysis, *, is_masked: bool) -> str:
     """Returns the report as HTML."""
-    wording = Wording(tried.result)
-    steps = tried.result["steps"]
+    result = upgrade_result(tried.result)
+    wording = Wording(result)
+    steps = result["steps"]
     sums = [f"<li>{html.escape(text)}</li>" for text in tried.sums]
     facts = parts.table(["", ""], tried.facts.items())
     rules = wording.rules() + (f" {NO_RESULT}" if tried.steps_without_result else "")

@@ -6,6 +6,7 @@ import textwrap
 from collections.abc import Iterator
 
 from umbel.analytics.report import by_silo, describe_tables, model_tables, survival_tables
+from umbel.analytics.report.upgrade import upgrade_result
 from umbel.analytics.report.wording import Json, ReportTable, Wording
 from umbel.common.console_table import format_table
 
@@ -19,6 +20,7 @@ WIDTH = 100  # of sentences
 
 
 def text(result: Json) -> str:
+    result = upgrade_result(result)
     wording = Wording(result)
     lines = []
     for number, step in enumerate(result["steps"], 1):

@@ -167,8 +167,7 @@ def _level_cell(wording: Wording, summary: Json, index: int, total: int | None) 
         return _count_cell(wording, summary, summary["counts"][index], total)
     if summary["shares"][index] is None:
         return HIDDEN
-    step = summary["shareSteps"][index] if "shareSteps" in summary else 0.01  # Umbel 0.4 did not store it
-    return percent_cell(summary["shares"][index], step / 2)
+    return percent_cell(summary["shares"][index], summary["shareSteps"][index] / 2)
 
 
 def _count_cell(wording: Wording, summary: Json, value: int | None, total: int | None) -> Cell:

@@ -12,6 +12,7 @@ from umbel.analytics.report.console import TABLES
 from umbel.analytics.report.drawing import ReportFigure
 from umbel.analytics.report.model_tables import RATIOS
 from umbel.analytics.report.survival_tables import COX, HAZARD_RATIO
+from umbel.analytics.report.upgrade import upgrade_result
 from umbel.analytics.report.wording import Json, ReportTable, Wording
 from umbel.common.contracts.silo_rows import SiloRow
 from umbel.report import parts
@@ -37,6 +38,7 @@ svg text.tinted { fill: currentColor; }
 
 def page(name: str, result: Json, silos: Sequence[SiloRow] = ()) -> str:
     """Returns the report as HTML. ``name`` is the job's name."""
+    result = upgrade_result(result)
     wording = Wording(result)
     rules = wording.rules() + ("" if wording.is_rounded else " result.json has every number at full precision.")
     state = ("Incomplete", "open") if any("failed" in step for step in result["steps"]) else ("Complete", "good")

@@ -17,6 +17,7 @@ from pathlib import Path
 
 from umbel.analytics.report.document import exhibits, is_in_report
 from umbel.analytics.report.drawing import ReportFigure, box, color, text
+from umbel.analytics.report.upgrade import upgrade_result
 from umbel.analytics.report.wording import ABSENT, Json, ReportTable, Wording
 from umbel.errors import CliError
 
@@ -57,6 +58,7 @@ def write_files(contents: dict[str, bytes], folder: Path) -> list[Path]:
 
 
 def _files(result: Json) -> Iterator[tuple[str, bytes]]:
+    result = upgrade_result(result)
     wording = Wording(result)
     notes = [f"These notes belong to the tables and figures in this folder. {wording.rules()}"]
     for number, step in enumerate(result["steps"], 1):

@@ -55,7 +55,7 @@ def curves(wording: Wording, step: Json) -> Iterator[ReportFigure]:
     drawn = [(name, css, curve) for name, css, curve in groups if _last_known_time(curve)]
     if not drawn:
         return
-    times = [entry["time"] for entry in drawn[0][2].get("times", ()) if entry["time"]]  # Umbel 0.2 had none
+    times = [entry["time"] for entry in drawn[0][2]["times"] if entry["time"]]
     end = max([*times, *(max(_last_known_time(curve), curve["median"] or 0) for _, _, curve in drawn)])
     plot = _Plot(end, _survival_ticks([curve for _, _, curve in drawn]))
     ticks = _ticks(times, end)

@@ -180,7 +180,7 @@ def at_risk(entry: Json) -> str:
 
 
 def _survival_at_times(wording: Wording, step: Json) -> Iterator[ReportTable]:
-    curves = [curve for curve in step["curves"] if curve["rows"] and curve.get("times")]  # Umbel 0.2 had no times
+    curves = [curve for curve in step["curves"] if curve["rows"] and curve["times"]]
     if not curves:
         return
     rows: list[list[Cell]] = []

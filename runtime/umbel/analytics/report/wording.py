@@ -180,9 +180,7 @@ class Wording:
     def basis(self, step: Json) -> str:
         """Says how many silos and rows are behind a result, and which rows are not; or why there is no result."""
         if "failed" in step:
-            # Umbel 0.3 wrote the manifest's paths, which count from 0.
-            fault = re.sub(r"^(step \d+ \(\w+\)|spec\.analysis\.steps\[\d+\]\.\w+): ", "", step["failed"])
-            return "This step failed: " + re.sub(r"steps\[(\d+)\]", lambda path: f"step {int(path[1]) + 1}", fault)
+            return "This step failed: " + re.sub(r"^step \d+ \(\w+\): ", "", step["failed"])
         rows = f"At least {step['rowsAtLeast']:,}" if step["rows"] is None else f"{step['rows']:,}"
         where = f" where {step['where']}" if step.get("where") else ""
         absent = self.result["silos"] - step["silos"]

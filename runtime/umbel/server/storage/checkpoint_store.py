@@ -32,14 +32,15 @@ from umbel.core.columns import model_metadata
 from umbel.core.global_model import MASTER
 from umbel.errors import UmbelError
 from umbel.server.storage import tensors
+from umbel.server.storage.upgrade import has_newer_defaults, upgrade_state
 from umbel.tensors.layout import Array, Layout
 
-FORMAT = 2  # it adds XXH3 digests; a checkpoint without any has format 1, which earlier releases read
+FORMAT = 2  # it adds XXH3 digests to format 1
 LARGE_BYTES = 16 * 1024 * 1024  # arrays of this size get XXH3, which is ten times as fast; a model always has SHA-256
 MODEL = "model.safetensors"
 STRATEGY = "strategy.safetensors"
 STATE = "state.json"
-MASTERS = "master.safetensors"  # a file of its own, because earlier releases would pass its arrays to the strategy
+MASTERS = "master.safetensors"
 NAME = re.compile(r"checkpoint-(\d{6,})")
 WRITE_FAULTS = ("disk_full", "io_error", "fenced", "unsupported_state")  # why a write can fail
 FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
@@ -171,7 +172,7 @@ class CheckpointStore:
             raise _write_failure(error) from None
 
     def _sealed(self, round: int, digests: Digests, state: Mapping[str, Any]) -> bytes:
-        head = {"format": FORMAT if "xxh3" in digests else 1, "uid": self._uid, "epoch": self._epoch, "round": round}
+        head = {"format": FORMAT, "uid": self._uid, "epoch": self._epoch, "round": round}
         body = {**head, **digests, "state": dict(state)}
         return json.dumps({**body, "seal": _seal(body)}).encode()
 
@@ -273,14 +274,12 @@ class CheckpointStore:
                 return None
             raise CheckpointError("io_error", f"{path} cannot be read: {error.strerror}") from None
         info = CheckpointInfo(body["round"], path / MODEL, digests[MODEL], written)
-        return LoadedCheckpoint(
-            info=info, layout=layout, model=model, strategy_state=arrays, state=body["state"], skipped=skipped
-        )
+        state = upgrade_state(body["state"])
+        return LoadedCheckpoint(info, layout=layout, model=model, strategy_state=arrays, state=state, skipped=skipped)
 
     def _check_owner(self, body: Mapping[str, Any]) -> None:
         where = self.directory
-        if body["format"] > FORMAT:
-            raise CheckpointError("newer_format", f"{where} was written by a newer version of Umbel; run that version")
+        _refuse_newer(where, body)
         if body["uid"] != self._uid:
             raise CheckpointError(
                 "other_job", f"{where} belongs to job {body['uid']}, not to {self._uid}; use another state directory"
@@ -299,13 +298,26 @@ class CheckpointStore:
 
 
 def stored_settings(directory: Path) -> dict[str, Any] | None:
-    """Returns the job's settings as the checkpoints in this folder have them; None if there is no checkpoint."""
+    """Returns the job's settings as the checkpoints in this folder have them; None if there is no checkpoint.
+
+    A server calls this before it writes anything.
+
+    Raises:
+        CheckpointError: A checkpoint is from a newer release.
+    """
+    settings = None
     for path in directory.glob("checkpoint-*"):
         with contextlib.suppress(OSError, KeyError):  # `CheckpointStore.load` says what is wrong with it
             body = _body_of(path)
             if body is not None:
-                return dict(body["state"].get("settings", {}))
-    return None
+                _refuse_newer(directory, body)
+                settings = dict(body["state"].get("settings", {}))
+    return settings
+
+
+def _refuse_newer(directory: Path, body: Mapping[str, Any]) -> None:
+    if body["format"] > FORMAT or has_newer_defaults(body["state"]):
+        raise CheckpointError("newer_format", f"{directory} was written by a newer version of Umbel; run that version")
 
 
 def _write_files(
