@@ -86,7 +86,7 @@ def test_a_module_beside_the_script_is_not_hidden_by_one_that_the_fork_server_ha
         ("", True),
         ("import threading; threading.Thread(target=threading.Event().wait, daemon=True).start()", False),
         ("file = open(__file__)", False),
-        ("import random; random.random()", False),
+        ("import random; random.seed(1)", False),
         ("import numpy; numpy.random.rand()", False),
         ("import os, sys\nif 'forking' in sys.argv[0]: os.abort()", False),
     ],
@@ -100,6 +100,20 @@ def test_a_library_that_is_unsafe_to_fork_costs_only_time(
     monkeypatch.setenv("PYTHONPATH", str(tmp_path / "site"), prepend=os.pathsep)
     found = observe(Study(tmp_path, [1]), "simulate", "more = 'sklearn' in sys.modules\nimport sklearn")
     assert (found["forked"], found["more"]) == (is_forked, is_forked)
+
+
+@pytest.mark.parametrize(("first", "is_forked"), [("", True), ("random.seed(5)", False)])
+def test_draws_of_a_shared_import_leave_the_script_the_same_numbers(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, first: str, is_forked: bool
+) -> None:
+    (tmp_path / "site").mkdir()
+    (tmp_path / "site/sklearn.py").write_text("import random; random.sample(range(600), 9)")
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path / "site"), prepend=os.pathsep)
+    study = Study(tmp_path, [1])
+    found = observe(study, "simulate", f"{first}\nimport sklearn")
+    monkeypatch.setenv("UMBEL_FORK", "0")
+    assert found["forked"] == is_forked
+    assert found["draws"] == observe(study, "simulate", f"{first}\nimport sklearn")["draws"]
 
 
 HELD = """
@@ -131,12 +145,11 @@ def test_no_process_outlives_a_killed_simulation(tmp_path: Path) -> None:
 
 LIBRARIES = """
 early = sorted({"torch", "transformers.trainer", "lightning", "pandas"} & sys.modules.keys())
-import importlib.util, gc, zlib
+import gc, zlib
+atexit.register(lambda: file.flush())  # the file ends up in a cycle, whose collection would not flush it
 import pandas, scipy.stats, sklearn.ensemble
 from transformers import Trainer
 import lightning, peft, pytorch_lightning, torch
-if importlib.util.find_spec("torchvision"):
-    import torchvision
 
 def state(it):
     if type(it) is random.Random:

@@ -20,6 +20,8 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from umbel.common.processes import forks
+
 MONAI = "monai.transforms.transform"
 WORD = 2**32
 FEW = 16  # for fewer silos, the vector operations of `seeds_of` would take longer than one sequence after the other
@@ -173,6 +175,7 @@ def while_importing(seed: int = 0) -> Iterator[None]:
     """
     first, second, third = seeds_of(seed, 0, [""])[0]
     random.seed(first)
+    random.getrandbits(32 * forks.Inherited.draws)  # as the imports would that a fork server has done
     np.random.seed(second)
     torch = sys.modules.get("torch")
     if torch is not None:

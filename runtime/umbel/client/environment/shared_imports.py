@@ -8,21 +8,59 @@ of the packages in `forks.SHARED`, in the same order, until the user's code does
 
 Single modules are reported, and not only packages, because transformers imports torch and its own parts only when
 their names are first used.
+
+An import may draw random numbers, as that of rich does. A fork then skips as many, so that the user's code gets the
+numbers that it gets in a pod. Where that is not enough, the fork server quits.
 """
 
 from __future__ import annotations
 
 import contextlib
+import pickle
+import random
 import socket
 import sys
 from collections.abc import Iterator, Sequence
 from importlib.machinery import ExtensionFileLoader, ModuleSpec
 from types import ModuleType
+from typing import Any, NamedTuple
+
+import numpy as np
 
 from umbel.common.imports import AfterImport
 from umbel.common.processes import forks
 
 OPTIMIZERS_IMPORT = "torch._dynamo"  # which takes as long as torch itself
+MAX_DRAWS = 1000  # by one import
+
+
+class _Snapshot(NamedTuple):
+    """This process before or after an import."""
+
+    compiled: set[str]
+    modules: set[str]
+    random_state: Any
+    other_states: bytes  # of NumPy's and torch's default generators
+
+    @classmethod
+    def take(cls) -> _Snapshot:
+        states: list[object] = [np.random.get_state()]
+        torch: Any = sys.modules.get("torch")
+        if hasattr(torch, "default_generator"):  # a state that is only seeded counts like no torch at all
+            state = torch.get_rng_state()
+            if not state.equal(torch.Generator().manual_seed(torch.initial_seed()).get_state()):
+                states.append(state.tolist())
+        return cls(_compiled_packages(), set(sys.modules), random.getstate(), pickle.dumps(states))
+
+    def count_draws(self, later: _Snapshot) -> int | None:
+        """Returns how many words `random` has given since, or None if the generators have changed in any other way."""
+        generator = random.Random()
+        generator.setstate(self.random_state)
+        for count in range(MAX_DRAWS if self.other_states == later.other_states else 0):
+            if generator.getstate() == later.random_state:
+                return count
+            generator.getrandbits(32)
+        return None
 
 
 class _Watcher(AfterImport):
@@ -39,7 +77,8 @@ class _Watcher(AfterImport):
         self._compiled = _compiled_packages()  # those that the fork server has too
         self._shared: set[str] = set()  # the packages of `forks.SHARED` that the fork server has
         self._importing = ""  # a module that has been reported. If its import fails, no other one is.
-        self._before: tuple[set[str], set[str]] = (set(), set())  # the compiled packages and all modules before that
+        self._before = _Snapshot.take()  # that import
+        self._random_state = self._before.random_state  # as long as only shared imports have used `random`
         self._has_changed = False  # the variables or the import path, even if they are as before now
         self._loaded_library = False
 
@@ -60,15 +99,22 @@ class _Watcher(AfterImport):
     def _begins(self, module: ModuleType) -> None:
         if self.share(module.__name__):
             self._importing = module.__name__
-            self._before = (_compiled_packages(), sys.modules.keys() - {module.__name__})
+            self._before = _Snapshot.take()
 
     def _ends(self, module: ModuleType) -> None:
-        if module.__name__ == self._importing:
-            compiled, modules = self._before
-            self._importing = ""
-            self._compiled |= _compiled_packages() - compiled
-            self._shared |= forks.SHARED & (sys.modules.keys() - modules)
-            self._orders = [_search_order(sys.path)]
+        if module.__name__ != self._importing:
+            return
+        before, after = self._before, _Snapshot.take()
+        self._compiled |= after.compiled - before.compiled
+        self._shared |= forks.SHARED & (after.modules - before.modules | {self._importing})
+        self._orders = [_search_order(sys.path)]
+        self._importing = ""
+        draws = before.count_draws(after)
+        if draws is None or (draws and before.random_state != self._random_state):
+            forks.tell(self._server, forks.QUIT)
+        elif draws:
+            forks.tell(self._server, str(draws).encode())
+            self._random_state = after.random_state
 
     def share(self, name: str) -> bool:
         """Reports a module, unless importing it before the user's code could make a difference."""
@@ -80,7 +126,7 @@ class _Watcher(AfterImport):
         # Once torch is loaded, the other modules of a shared package bring no C library whose order matters.
         if not (dot and "torch" in self._shared) and (self._loaded_library or _compiled_packages() - self._compiled):
             return False
-        forks.share(self._server, name)
+        forks.tell(self._server, name.encode())
         return True
 
 

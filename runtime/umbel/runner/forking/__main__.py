@@ -10,8 +10,6 @@ import contextlib
 import importlib.util
 import json
 import os
-import pickle
-import random
 import socket
 import sys
 from collections.abc import Iterable, Sequence
@@ -35,8 +33,12 @@ def serve(requests: socket.socket, modules: Iterable[str], folders: Sequence[str
         if not message:
             _reap(0)  # so that the CPU time of all forks counts for the run
             os._exit(0)
-        if message != forks.START:
-            _share(message.decode(), folders)
+        if message == forks.QUIT:
+            os._exit(1)
+        if message.isdigit():
+            forks.Inherited.draws += int(message)
+        elif message != forks.START:
+            _import([message.decode()], folders)
         elif os.fork() == 0:
             requests.close()
             set_by_imports = {name: value for name, value in os.environ.items() if before.get(name) != value}
@@ -53,23 +55,6 @@ class _NoUserCode:
     def find_spec(self, name: str, path: object = None, target: object = None) -> None:
         if path is None and _is_in(name, os.getcwd()):
             os._exit(1)
-
-
-def _share(module: str, folders: Sequence[str]) -> None:
-    """Imports a module for the user's code. Ends this process if the import has drawn from a default generator: a new
-    Python seeds those before its imports, and would go on with other numbers than a fork."""
-    if module in sys.modules:
-        return
-    before = _generator_states()
-    _import([module], folders)
-    torch = sys.modules.get("torch")
-    is_fresh = not torch or torch.get_rng_state().equal(torch.Generator().manual_seed(torch.initial_seed()).get_state())
-    if _generator_states() != before or not is_fresh:
-        os._exit(1)
-
-
-def _generator_states() -> bytes:
-    return pickle.dumps((random.getstate(), sys.modules["numpy.random"].get_state()))
 
 
 def _import(modules: Iterable[str], folders: Sequence[str]) -> None:
