@@ -252,8 +252,8 @@ def _print_measurement(job: FederatedJob, measured: check.ImageMeasurement, sele
 
 def _pin(manifest: Path, image: str) -> None:
     try:
-        text = pinning.with_image(manifest.read_bytes().decode(), image)
-        files.replace(manifest, text.encode(), mode=manifest.stat().st_mode & 0o777)
+        text = pinning.read_with_image(manifest, image)
+        files.replace(manifest, text, mode=manifest.stat().st_mode & 0o777)
     except OSError as error:
         raise CliError(f"{manifest}: {error.strerror}; set spec.app.image yourself to {image}") from error
 
