@@ -1,4 +1,4 @@
 """The reports of runs and comparisons: their pages, charts and figures.
 
-Start with `page`. `forest_plot` draws the gain.
+Start with `page`. `forest` draws every forest plot, and `forest_plot` gives it the gains.
 """

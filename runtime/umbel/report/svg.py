@@ -12,8 +12,8 @@ def color(number: int) -> str:
     return f"c-variant-{number % COLORS + 1}"
 
 
-def text(x: float, y: float, text: str, anchor: str = "middle", css: str = "") -> str:
-    text = text if len(text) <= MAX_LABEL else text[: MAX_LABEL - 1] + "…"
+def text(x: float, y: float, text: str, anchor: str = "middle", css: str = "", max_length: int = MAX_LABEL) -> str:
+    text = text if len(text) <= max_length else text[: max_length - 1] + "…"
     return f'<text class="{css}" x="{x:.1f}" y="{y:.1f}" text-anchor="{anchor}">{html.escape(text)}</text>'
 
 

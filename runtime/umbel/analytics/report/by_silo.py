@@ -5,15 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from umbel.analytics.report.digits import place_of, trim_zeros, write_number, write_rounded_p
-from umbel.analytics.report.drawing import ReportFigure, box, color, line, text
+from umbel.analytics.report.drawing import ReportFigure
 from umbel.analytics.report.effects import write_effect
-from umbel.analytics.report.figures import LINE, effect_axis
+from umbel.analytics.report.figures import effect_axis
 from umbel.analytics.report.model_tables import RATIOS, weighting
 from umbel.analytics.report.model_terms import ModelTerms
 from umbel.analytics.report.rounded_cells import Cell, describe_rounding
 from umbel.analytics.report.survival_tables import HAZARD_RATIO
 from umbel.analytics.report.wording import HIDDEN, Json, ReportTable, Wording, count, number, p_is
-from umbel.report.charts import RIGHT, WIDE
+from umbel.report.charts import WIDE
+from umbel.report.forest import ForestPlot, Row, draw_forest
 
 ALL = "all silos"
 OWN_ROWS = "Each silo's estimate comes from its own rows alone, and is rounded."
@@ -117,37 +118,24 @@ def forests(wording: Wording, step: Json) -> Iterator[ReportFigure]:
             note = " ".join(
                 [note, *describe_rounding(_format_effect(row, ratio) for _, row in _labeled_estimates(entry))]
             )
-            height = LINE * (len(entry["silos"]) + 2) + 24
-            body = list(_draw_forest_plot(entry, ratio, kind))
-            yield ReportFigure(f"By silo, {label}", WIDE, height, body, note=note, context=context)
+            plot = _draw_forest_plot(entry, ratio, kind)
+            yield ReportFigure(f"By silo, {label}", WIDE, plot.height, plot.elements, note=note, context=context)
 
 
-def _draw_forest_plot(entry: Json, ratio: str | None, kind: str) -> Iterator[str]:
-    lines = _labeled_estimates(entry)
-    bottom = LINE * (len(entry["silos"]) + 2)
-    ends = [row[key] for _, row in lines for key in ("estimate", "low", "high") if row[key] is not None]
-    x, axis = effect_axis(ends, ratio, bottom, has_null=kind != "mean")
-    yield from [
-        *axis,
-        text(WIDE - 90, 14, f"{kind} (95% CI)", anchor="end"),
-        text(WIDE - RIGHT, 14, "rows", anchor="end"),
-    ]
+def _draw_forest_plot(entry: Json, ratio: str | None, kind: str) -> ForestPlot:
     min_error = min(filter(None, (row["standardError"] for row in entry["silos"])), default=0)
-    for index, (name, row) in enumerate(lines):
-        y = LINE * (index + 1.5)
-        yield text(0, y + 4, name, anchor="start", css="ink")
-        yield text(WIDE - 90, y + 4, str(_format_effect(row, ratio)), "end", "ink")
-        yield text(WIDE - RIGHT, y + 4, count(row["rows"]), "end", "ink")
-        if row["estimate"] is None:
-            continue
-        low, middle, high = (
-            x(row["estimate"] if row[key] is None else row[key]) for key in ("low", "estimate", "high")
+    rows = [
+        Row(
+            label=name,
+            cells=(str(_format_effect(row, ratio)), count(row["rows"])),
+            value=row["estimate"],
+            low=row["low"],
+            high=row["high"],
+            mark="diamond" if name == ALL else "square",
+            side=max(SMALLEST, LARGEST * min_error / (row["standardError"] or min_error or 1)),
         )
-        if name == ALL:  # a diamond as wide as the interval
-            corners = (min(low, middle - 2), y), (middle, y - 7), (max(high, middle + 2), y), (middle, y + 7)
-            points = " ".join(f"{across:.1f},{down:.1f}" for across, down in corners)
-            yield f'<polygon class="{color(1)}" fill="currentColor" points="{points}"/>'
-        else:
-            side = max(SMALLEST, LARGEST * min_error / (row["standardError"] or min_error or 1))
-            yield line(low, y, high, y, f"line {color(0)}")
-            yield box(x=middle - side / 2, y=y - side / 2, width=side, height=side, css=color(0), tip=name)
+        for name, row in _labeled_estimates(entry)
+    ]
+    ends = [end for row in rows for end in (row.value, row.low, row.high) if end is not None]
+    axis = effect_axis(ends, ratio, has_null=kind != "mean")
+    return draw_forest(rows, axis, ("", f"{kind} (95% CI)", "rows"), width=WIDE)

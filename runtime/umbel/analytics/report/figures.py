@@ -12,8 +12,9 @@ from umbel.analytics.report.model_tables import MAX_FEATURES
 from umbel.analytics.report.model_terms import ModelTerms, NamePart, label_part
 from umbel.analytics.report.wording import FROM_ROUNDED, HIDDEN, Json, ReportTable, Wording, count
 from umbel.report.charts import BOTTOM, HEIGHT, LEFT, RIGHT, TOP, WIDE, WIDTH, Frame, nice_ticks, thin
+from umbel.report.forest import Axis, Row, draw_forest
 
-LINE = 22  # pixels of a row in a forest plot or a bar chart
+LINE = 22  # pixels of a row in a bar chart
 TAIL = 15  # pixels of the line under a histogram that has one group's open-ended bins
 
 
@@ -147,23 +148,9 @@ def forest(wording: Wording, model: Json, ratio: str | None, table: ReportTable)
     rows = ModelTerms(model).effects()
     if not rows:
         return
-    lines = list(_forest_lines(wording, model))
-    title = f"{ratio or 'coefficient'} (95% CI)"
-    bottom = LINE * (len(lines) + 1)
-    x, axis = effect_axis([row[end] for row in rows for end in ("low", "high")], ratio, bottom, has_null=True)
-    body = [text(WIDE - 90, 14, title, anchor="end"), text(WIDE - RIGHT, 14, "p", anchor="end"), *axis]
-    for index, (name, row) in enumerate(lines):
-        y = LINE * (index + 1.5)
-        body.append(text(0, y + 4, name, anchor="start", css="ink"))
-        if row is None or row["estimate"] is None:
-            body.append(text(WIDE - 90, y + 4, HIDDEN if row else "reference", "end", "ink"))
-            continue
-        body += [
-            line(x(row["low"]), y, x(row["high"]), y, f"line {color(0)}"),
-            box(x=x(row["estimate"]) - 4, y=y - 4, width=8, height=8, css=color(0), tip=name),
-            text(WIDE - 90, y + 4, str(write_effect(row, ratio)), "end", "ink"),
-            text(WIDE - RIGHT, y + 4, wording.p(row["p"]), "end", "ink"),
-        ]
+    axis = effect_axis([row[end] for row in rows for end in ("low", "high")], ratio, has_null=True)
+    headings = ("", f"{ratio or 'coefficient'} (95% CI)", "p")
+    plot = draw_forest(list(_list_forest_rows(wording, model, ratio)), axis, headings, width=WIDE)
     caption = f"{(ratio or 'coefficient').capitalize()}s"
     basis = [wording.basis(model)] if "family" in model else []  # a Cox model has its basis among the notes
     context = [
@@ -172,42 +159,35 @@ def forest(wording: Wording, model: Json, ratio: str | None, table: ReportTable)
         *table.notes,
         f"The estimates are rounded. {FROM_ROUNDED}" if wording.is_rounded else "",
     ]
-    yield ReportFigure(caption, WIDE, bottom + 24, body, context=context)
+    yield ReportFigure(caption, WIDE, plot.height, plot.elements, context=context)
 
 
-def _forest_lines(wording: Wording, model: Json) -> Iterator[tuple[str, Json | None]]:
-    """Yields the effects with their labels, also the hidden ones. A column's reference level, as None, comes first."""
+def _list_forest_rows(wording: Wording, model: Json, ratio: str | None) -> Iterator[Row]:
+    """Yields the effects, also the hidden ones. A column's reference level comes first."""
     terms = ModelTerms(model)
     references = dict(model["references"])
     for row in terms.effects(with_hidden=True):
         first, *others = terms.match(row["term"])
         if first.is_contrast and not others and first.factor.column in references:
             reference = NamePart(first.factor, str(references.pop(first.factor.column)))
-            yield label_part(wording, reference), None
-        yield terms.label(wording, row["term"]), row
+            yield Row(label_part(wording, reference), ("reference", ""))
+        label = terms.label(wording, row["term"])
+        if row["estimate"] is None:
+            yield Row(label, (HIDDEN, ""))
+        else:
+            cells = str(write_effect(row, ratio)), wording.p(row["p"])
+            yield Row(label, cells, row["estimate"], row["low"], row["high"])
 
 
-def effect_axis(
-    values: Sequence[float], ratio: str | None, bottom: float, *, has_null: bool
-) -> tuple[Callable[[float], float], list[str]]:
-    """Returns where a forest plot draws a value, and the axis. With ``has_null``, a dashed line marks no effect."""
+def effect_axis(values: Sequence[float], ratio: str | None, *, has_null: bool) -> Axis:
+    """Returns a forest plot's axis around the values. With ``has_null``, a line marks no effect."""
     values = [*values, *([0] if has_null else [])]
     low = min(values)
     high = max(values)
     margin = (high - low or 1) / 20
-    left = 290
-    right = WIDE - 330
-
-    def x(value: float) -> float:
-        return float(left + (value - low + margin) / (high - low + 2 * margin) * (right - left))
-
-    axis = [line(left, bottom, right, bottom)]
-    for position, tick in (
-        _ratio_ticks(low, high) if ratio else ((tick, tick) for tick in nice_ticks(low, high, wanted=7))
-    ):
-        if low - margin <= position <= high + margin:
-            axis += [line(x(position), LINE, x(position), bottom + 4), text(x(position), bottom + 17, f"{tick:.6g}")]
-    return x, axis + ([line(x(0), LINE, x(0), bottom, "null")] if has_null else [])
+    ticks = _ratio_ticks(low, high) if ratio else [(tick, tick) for tick in nice_ticks(low, high, wanted=7)]
+    labeled = [(position, f"{tick:.6g}") for position, tick in ticks if low - margin <= position <= high + margin]
+    return Axis(low - margin, high + margin, labeled, reference=0 if has_null else None)
 
 
 def _ratio_ticks(low: float, high: float) -> list[tuple[float, float]]:

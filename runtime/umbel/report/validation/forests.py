@@ -8,9 +8,9 @@ from collections.abc import Collection, Iterator, Sequence
 import numpy as np
 
 from umbel.report.charts import nice_ticks
+from umbel.report.forest import WIDTH, Axis, Row, draw_forest
 from umbel.report.heterogeneity import measure_heterogeneity
 from umbel.report.records import Record
-from umbel.report.svg import box, color, line, text
 from umbel.report.validation.estimates import (
     TITLES,
     VALUE,
@@ -21,15 +21,9 @@ from umbel.report.validation.estimates import (
     list_partial,
     list_silo_estimates,
 )
-from umbel.report.validation.plot import Figure, PlotAxis
+from umbel.report.validation.plot import Figure
 from umbel.sdk.metric_kinds import calibration
 from umbel.sdk.metric_kinds.intervals import Z
-
-# Sizes and positions in pixels.
-WIDTH = 860
-LEFT = 290
-RIGHT = 580
-LINE = 24
 
 DIFFERENCE = ":difference"  # the end of such a kind's name
 WHY_OMITTED = (
@@ -137,38 +131,28 @@ def _draw(
     ends = [end for row in rows for end in (row.value, row.low, row.high) if end is not None]
     if reference is not None:
         ends.append(reference)
-    axis = PlotAxis(title, nice_ticks(min(ends), max(ends)))
-    bottom = LINE * (len(rows) + 1)
-
-    def place(value: float) -> float:
-        return LEFT + (RIGHT - LEFT) * axis.share(value)
-
-    has_intervals = any(row.low is not None for row in rows)
-    elements = [
-        text(WIDTH - 80, 14, "value (95% CI)" if has_intervals else "value", "end"),
-        text(WIDTH, 14, "examples", "end"),
-    ]
-    for tick in axis.ticks:
-        elements += [line(place(tick), LINE, place(tick), bottom + 4), text(place(tick), bottom + 17, f"{tick:.4g}")]
-    elements += [line(LEFT, bottom, RIGHT, bottom, "axis"), text((LEFT + RIGHT) / 2, bottom + 36, title, css="ink")]
+    ticks = nice_ticks(min(ends), max(ends))
     marked = reference or 0
-    if axis.ticks[0] <= marked <= axis.ticks[-1]:
-        elements.append(line(place(marked), LINE, place(marked), bottom, "axis"))
-    for index, row in enumerate(rows):
-        y = LINE * (index + 1.5)
-        elements += [
-            text(0, y + 4, row.subgroup or "all", "start", "ink"),
-            text(WIDTH - 80, y + 4, row.format(is_partial=row.subgroup in rounded), "end", "ink"),
-            text(WIDTH, y + 4, format_count(row.examples), "end", "ink"),
-        ]
-        low, middle, high = (place(row.value if end is None else end) for end in (row.low, row.value, row.high))
-        if row is overall:
-            corners = f"{min(low, middle - 3):.1f},{y} {middle:.1f},{y - 7} {max(high, middle + 3):.1f},{y}"
-            diamond = f'<polygon class="{color(1)}" fill="currentColor" points="{corners} {middle:.1f},{y + 7}"/>'
-            elements += [line(middle, LINE, middle, bottom, "null"), diamond]
-        else:
-            elements.append(line(low, y, high, y, f"line {color(0)}"))
-            elements.append(box(middle - 4, y - 4, width=8, height=8, css=color(0), tip=row.subgroup))
+    axis = Axis(
+        left=ticks[0],
+        right=ticks[-1],
+        ticks=[(tick, f"{tick:.4g}") for tick in ticks],
+        reference=marked if ticks[0] <= marked <= ticks[-1] else None,
+        title=title,
+    )
+    lines = [
+        Row(
+            label=row.subgroup or "all",
+            cells=(row.format(is_partial=row.subgroup in rounded), format_count(row.examples)),
+            value=row.value,
+            low=row.low,
+            high=row.high,
+            mark="diamond" if row is overall else "square",
+        )
+        for row in rows
+    ]
+    has_intervals = any(row.low is not None for row in rows)
+    plot = draw_forest(lines, axis, ("", "value (95% CI)" if has_intervals else "value", "examples"))
     points = ((row.subgroup, row.examples, row.value, row.low, row.high) for row in rows)
     shown = "Values with 95% intervals." if has_intervals else "Values without intervals."
     if overall:
@@ -178,7 +162,7 @@ def _draw(
         title=f"{title} by {by}",
         caption=" ".join([shown, *notes]),
         width=WIDTH,
-        height=bottom + 44,
-        elements=elements,
+        height=plot.height,
+        elements=plot.elements,
         points=[(by, "examples", "value", "low", "high"), *points],
     )
