@@ -16,8 +16,7 @@ from umbel_operator import names
 from umbel_operator.conditions import find
 from umbel_operator.hub import reasons
 from umbel_operator.hub.manifests.common import SERVER
-from umbel_operator.hub.planning.job_stage import recorded_outcome
-from umbel_operator.hub.planning.status_writes import defaults_of
+from umbel_operator.hub.planning.job_stage import defaults_of, recorded_outcome
 from umbel_operator.hub.planning.versions import find_mismatch
 from umbel_operator.hub.settings import HubSettings
 from umbel_operator.kube import DEPLOYMENT, ApiError, Kube, Object

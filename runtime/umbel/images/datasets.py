@@ -13,7 +13,8 @@ from umbel.errors import CliError
 from umbel.images import allowlist
 from umbel.job import FederatedJob
 from umbel.manifest.read import mapping
-from umbel.simulation.settings import FILE
+
+FILE = "simulation.yaml"  # importing it from the simulator would slow the start of `umbel build`
 
 FileId = tuple[int, int]  # a device and an inode, which are the same under every spelling of a path, and every link
 

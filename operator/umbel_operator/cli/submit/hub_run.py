@@ -35,7 +35,7 @@ from umbel_operator.cli.results.model import RELEASE_SECONDS, readable
 from umbel_operator.conditions import MESSAGE_CHARACTERS, find
 from umbel_operator.hub import reasons
 from umbel_operator.hub.planning.deleted_job import find_output_error
-from umbel_operator.hub.planning.status_writes import defaults_of
+from umbel_operator.hub.planning.job_stage import defaults_of
 from umbel_operator.kube import CONFIG_MAP, Kube, Object
 
 NEVER_STARTED = (reasons.INVALID_SPEC, reasons.NAME_TAKEN, reasons.DEADLINE_EXCEEDED)  # unless a round says otherwise

@@ -7,7 +7,7 @@ from umbel_operator import names
 from umbel_operator.conditions import find, is_true, timestamp
 from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import Object
-from umbel_operator.hub.planning.status_writes import defaults_of
+from umbel_operator.hub.planning.job_stage import defaults_of
 
 # The operator may fail a job for these reasons without hearing from its server, which may have trained meanwhile.
 UNCONFIRMED_FAILURES = (reasons.DEADLINE_EXCEEDED, reasons.SERVER_MISCONFIGURED)

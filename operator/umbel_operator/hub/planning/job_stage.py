@@ -9,7 +9,10 @@ from umbel.common.contracts import failure_codes, job_states
 from umbel.common.contracts.absence_timeout import patience_seconds
 from umbel.common.contracts.silo_causes import ASK_SILO, SUBMIT_CHANGES
 from umbel.job import FederatedJob
+from umbel.manifest.changes import DEFAULTS
+from umbel.manifest.fields.job import DEFAULTS_RELEASE
 from umbel.manifest.fields.rounds import FINAL_MODEL_ROUNDS, Rounds
+from umbel.manifest.migration import FIRST_DEFAULTS
 from umbel.manifest.resolve import longest_round_seconds
 from umbel.rounds.reasons import (
     EXTENDED,
@@ -182,6 +185,13 @@ def _longest_standstill(job: FederatedJob, status: Object) -> float | None:
         job_states.RELEASING: 0,
     }
     return longest.get(status["phase"])
+
+
+def defaults_of(obj: Object) -> str:
+    """Returns the release whose defaults the job has. Its status tells even if the server's ConfigMap is gone, as after
+    a restore."""
+    before = obj.get("status") or {}
+    return str(before.get(DEFAULTS, FIRST_DEFAULTS if before.get("conditions") else DEFAULTS_RELEASE))
 
 
 def recorded_outcome(status: Object) -> JobOutcome | None:

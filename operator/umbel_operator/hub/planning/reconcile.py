@@ -47,7 +47,14 @@ from umbel_operator.hub.observed import Object, Observed, ServerInstructions, ke
 from umbel_operator.hub.planning import earlier_job, late_edits, objects, server_pod, status
 from umbel_operator.hub.planning.admission import admission, starting_silos, while_waiting
 from umbel_operator.hub.planning.endpoint import endpoint
-from umbel_operator.hub.planning.job_stage import APPLY_AGAIN, has_begun, job_stage, lingers, recorded_outcome
+from umbel_operator.hub.planning.job_stage import (
+    APPLY_AGAIN,
+    defaults_of,
+    has_begun,
+    job_stage,
+    lingers,
+    recorded_outcome,
+)
 from umbel_operator.hub.planning.objects import is_terminating
 from umbel_operator.hub.planning.participants import (
     SiloStatus,
@@ -68,7 +75,7 @@ from umbel_operator.hub.planning.plan import (
 )
 from umbel_operator.hub.planning.queued_silos import crashed_silos, queued_silos, requeuing_silos
 from umbel_operator.hub.planning.server_pod import NODE_LOST_SECONDS, PodState
-from umbel_operator.hub.planning.status_writes import defaults_of, status_actions
+from umbel_operator.hub.planning.status_writes import status_actions
 from umbel_operator.hub.planning.timeouts import timeouts_to_send
 from umbel_operator.hub.planning.versions import is_old_server, operator_too_old
 from umbel_operator.hub.planning.view import JobView

@@ -9,22 +9,13 @@ from collections.abc import Iterable
 from typing import Any
 
 from umbel.manifest.changes import DEFAULTS
-from umbel.manifest.fields.job import DEFAULTS_RELEASE
-from umbel.manifest.migration import FIRST_DEFAULTS
 from umbel_operator import names
 from umbel_operator.conditions import Condition, find, merge
 from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import Object
 from umbel_operator.hub.planning import earlier_job, status
-from umbel_operator.hub.planning.job_stage import recorded_outcome
+from umbel_operator.hub.planning.job_stage import defaults_of, recorded_outcome
 from umbel_operator.hub.planning.plan import Action, RecordEvent, SetStatus
-
-
-def defaults_of(obj: Object) -> str:
-    """Returns the release whose defaults the job has. Its status tells even if the server's ConfigMap is gone, as after
-    a restore."""
-    before = obj.get("status") or {}
-    return str(before.get(DEFAULTS, FIRST_DEFAULTS if before.get("conditions") else DEFAULTS_RELEASE))
 
 
 def status_actions(obj: Object, after: dict[str, Any]) -> list[Action]:
