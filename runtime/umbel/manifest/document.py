@@ -110,6 +110,8 @@ def _remedy(error: yaml.MarkedYAMLError, text: str) -> str:
     for number, content in list(enumerate(text.split("\n"), 1))[max(0, line - 1) : line + 1]:
         if "\N{NO-BREAK SPACE}" in content:
             return f"replace the no-break space (U+00A0) in line {number} with a space"
+    if "character '`'" in (error.problem or ""):
+        return "remove the backticks, or put the value in quotes"
     return "indent with spaces, not tabs" if "character '\\t'" in (error.problem or "") else "correct the YAML there"
 
 

@@ -41,17 +41,18 @@ class BoundedLoader(yaml.SafeLoader):
 
     def compose_node(self, parent: yaml.Node | None, index: int) -> yaml.Node | None:
         event = self.peek_event()  # type: ignore[no-untyped-call]
+        mark: yaml.Mark = event.start_mark
         if isinstance(event, yaml.AliasEvent):
             node = super().compose_node(parent, index)
             if node not in self._extents:
                 fault = f"&{event.anchor} contains itself"
-                raise LimitError(None, None, fault, event.start_mark, "write it out without a YAML alias")
-            self._count(*self._extents[node], event.start_mark)
+                raise LimitError(None, None, fault, mark, "write it out without a YAML alias")
+            self._count(*self._extents[node], mark)
             return node
         self.anchors.pop(event.anchor, None)  # as for kubectl, a name can be used again, and the latest anchor counts
         size_before, deepest_before = self._size, self._deepest
         self._deepest = 0
-        self._count(1 + len(getattr(event, "value", "")), 1, event.start_mark)
+        self._count(1 + len(getattr(event, "value", "")), 1, mark)
         self._level += 1
         node = super().compose_node(parent, index)
         self._level -= 1

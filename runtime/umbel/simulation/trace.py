@@ -106,19 +106,23 @@ def _parse_column(rows: Sequence[Row], titles: list[str], name: str) -> Iterator
     if titles.count(name) > 1:
         raise TraceError(f"has two columns {name}", "rename one of them")
     place = titles.index(name)
+    has_decimal_commas = any("," in cell for _, cells in rows for cell in cells[place : place + 1])
     for line, cells in rows:
         if place >= len(cells) or not cells[place]:
             raise TraceError(f"line {line} has no {name}", "add the value, or remove the line")
-        yield _parse_number(cells[place], f"line {line}: {name} {shown(cells[place])}")
+        cell = cells[place].replace(".", ",") if has_decimal_commas else cells[place]  # then 1.500 is ambiguous too
+        yield _parse_number(cell, f"line {line}: {name} {shown(cells[place])}")
 
 
 def _parse_number(cell: str, where: str) -> float:
     if AMBIGUOUS.fullmatch(cell):
-        raise TraceError(f"{where} is ambiguous", f"write {cell.replace(',', '.')} or {cell.replace(',', '')}")
+        raise TraceError(f"{where} is ambiguous", f"write {cell.replace(',', '.')}0 or {cell.replace(',', '')}")
     try:
         value = float(cell.replace(",", "."))
     except ValueError:
         value = math.nan
     if not 0 < value < math.inf:
-        raise TraceError(f"{where} is not a positive number", "use a value like 1234.5, or remove the line")
+        raise TraceError(
+            f"{where} is not a positive number", "write it like 1234.5, without thousands separators or a unit"
+        )
     return value

@@ -82,9 +82,7 @@ def to_message(job: FederatedJob, examples: int, metrics: Mapping[str, float]) -
     return pb.Evaluation(num_examples=examples, metrics=reply.metrics, pooled=pooled)
 
 
-def release(
-    silos: Sequence[tuple[int, Mapping[str, float]]], simulated: bool = False, **settings: Any
-) -> Released:
+def release(silos: Sequence[tuple[int, Mapping[str, float]]], simulated: bool = False, **settings: Any) -> Released:
     """With ``masks``, the silos' vectors are added without the masks, which would cancel."""
     job = make_job(len(silos), sorted({name for _, metrics in silos for name in metrics}), **settings)
     terms = JobTerms.of(job)

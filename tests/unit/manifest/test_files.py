@@ -49,6 +49,7 @@ class TestFiles:
             ("a: [1", "line 1, column 6: expected ',' or ']', but got '<stream end>'; correct the YAML there"),
             ("a: 1\na: 2", "line 2, column 1: the key a is specified twice; correct the YAML there"),
             ("a:\n  b:\u00a01\n  c: 2", "; replace the no-break space (U+00A0) in line 2 with a space"),
+            ("```yaml\na: 1\n```", "that cannot start any token; remove the backticks"),
             ("a:\n\tb: 1", "that cannot start any token; indent with spaces, not tabs"),
             ("a: 1\n---\nb: 2", "line 2, column 1: a second document begins; a file must contain only one"),
             ("a: !!python/object:os.system x", "could not determine a constructor for the tag"),

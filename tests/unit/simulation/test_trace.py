@@ -61,7 +61,12 @@ def test_a_trace_is_read_as_people_save_it(tmp_path: Path, content: bytes) -> No
         (b"seconds\nNaN", "line 2: seconds 'NaN' is not a positive number"),
         (b"seconds\n0", "line 2: seconds '0' is not a positive number"),
         (b"seconds\n1,5", "line 2 has more cells than the header"),
-        (b'seconds\n"1,500"', "line 2: seconds '1,500' is ambiguous; write 1.500 or 1500"),
+        (b'seconds\n"1,500"', "line 2: seconds '1,500' is ambiguous; write 1.5000 or 1500"),
+        (b"seconds;mbit\n21,5;1\n1.250;1", "line 3: seconds '1.250' is ambiguous; write 1.2500 or 1250"),
+        (
+            b"seconds;mbit\n1.250,5;1",
+            "line 2: seconds '1.250,5' is not a positive number; write it like 1234.5, without",
+        ),
         (b"seconds,seconds\n1,2", "has two columns seconds"),
         (b"name,seconds\na,1\nTotal,1", "line 3 is a 'Total' and not a device"),
         (b"time\n1", "has no column seconds"),
