@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
-from typing import Any
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
 
 from umbel.common.contracts import job_states
 from umbel.wire import pki
@@ -17,8 +17,10 @@ from umbel_operator.hub.ca.rotation import CA_SECRET, Keys
 from umbel_operator.hub.join import address
 from umbel_operator.hub.planning.participants import named
 from umbel_operator.hub.planning.waiting import only_queued
-from umbel_operator.hub.unsupported import VersionReport, check_versions
 from umbel_operator.kube import CONFIG_MAP, FEDERATED_JOB, LEASE, SECRET, SILO, Kube, Object
+
+if TYPE_CHECKING:
+    from umbel_operator.hub.unsupported import VersionReport
 
 CA_WARNING_SECONDS = 60 * 86_400.0  # a warning appears this long before the CA expires
 SHOWN = 10  # the most warnings of one kind that are shown
@@ -45,7 +47,7 @@ class HubState:
     join_url: str
     silos: Objects
     jobs: Objects
-    versions: VersionReport = field(default_factory=VersionReport)
+    versions: VersionReport | None = None
 
 
 async def read_state(kube: Kube, namespace: str) -> HubState:
@@ -54,6 +56,8 @@ async def read_state(kube: Kube, namespace: str) -> HubState:
     Raises:
         ApiError: If a request fails.
     """
+    from umbel_operator.hub.unsupported import check_versions  # the other commands start without its imports
+
     lease = await kube.get(LEASE, HEARTBEAT, namespace)
     renewed = ((lease or {}).get("spec") or {}).get("renewTime")
     secret = await kube.get(SECRET, CA_SECRET, namespace)
@@ -87,7 +91,7 @@ def lines(seen: HubState) -> Iterator[str]:
     yield f"joining    {seen.join_url or 'no join service; silos are added by `umbel silo add`'}"
     yield f"silos      {_counts(state(_ready(item)) for item in seen.silos)}"
     yield f"jobs       {_counts(map(job_state, seen.jobs))}"
-    if seen.versions.unknown:
+    if seen.versions and seen.versions.unknown:
         yield f"versions   not checked for lack of a server's log: {named(seen.versions.unknown)}"
     for warning in warnings(seen):
         yield f"warning    {warning}"
@@ -101,7 +105,7 @@ def warnings(seen: HubState) -> Iterator[str]:
         if ends - seen.now < CA_WARNING_SECONDS:
             remedy = "`umbel hub ca rotate`" if seen.keys.phase == "Settled" else "its rotation is in progress"
             yield f"the CA expires at {timestamp(ends)}: {remedy}"
-    yield from seen.versions.mismatches
+    yield from seen.versions.mismatches if seen.versions else ()
     yield from _listed(
         f"silo {item['metadata']['name']}: {found['message']}"
         for item in seen.silos
