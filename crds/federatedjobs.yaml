@@ -4512,7 +4512,8 @@ spec:
                         type: string
                         maxLength: 1024
                       metric:
-                        description: The metric by which it is the best.
+                        description: The metric by which it is the best. Its value is absent if its round
+                          does not show it.
                         type: string
                         maxLength: 63
                       value:

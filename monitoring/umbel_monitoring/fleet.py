@@ -241,7 +241,8 @@ def _refusals() -> Sequence[Panel]:
         ),
         graph(
             "Withheld metrics",
-            "Values that were not released, by reason: below a privacy threshold, repeated, not finite, not declared.",
+            "Values that were not released, by reason. With missing_silo, a round lacked a silo, and shows only its "
+            "loss. With incomplete, a metric lacked a silo or a patient.",
             "none",
             Query(per_interval("fl_metrics_withheld_total", "reason"), "{{reason}}"),
             stacked=True,

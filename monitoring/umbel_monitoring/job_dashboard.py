@@ -152,7 +152,7 @@ def _model() -> Sequence[Panel]:
         ),
         graph(
             "Metrics",
-            "Released values of the metrics in spec.metrics.",
+            "Released values of the metrics in spec.metrics. A round that lacks a silo shows only its loss.",
             "short",
             Query(
                 either("fl_model_metric", "fl_federatedjob_model_metric", "phase", "metric"),
@@ -203,7 +203,8 @@ def _members() -> Sequence[Panel]:
         ),
         graph(
             "Withheld metrics",
-            "Values that were not released, by reason.",
+            "Values that were not released, by reason. With missing_silo, a round lacked a silo, and shows only its "
+            "loss. With incomplete, a metric lacked a silo or a patient.",
             "none",
             Query(per_interval("fl_metrics_withheld_total", "reason"), "{{reason}}"),
             stacked=True,

@@ -137,7 +137,7 @@ def _learning() -> Sequence[Panel]:
         curve("Loss by round", f"Mean training and evaluation loss. {spread}", _points(loss)),
         curve(
             "Metrics by round",
-            f"The released values of spec.metrics. {spread}",
+            f"The released values of spec.metrics. A round that lacks a silo shows only its loss. {spread}",
             _points(f'label_join({metrics}, "{LINE}", " ", "phase", "metric")'),
         ),
         number(

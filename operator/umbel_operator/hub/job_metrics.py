@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from umbel.aggregation.release import UNDECLARED
+from umbel.aggregation.release import MISSING_SILO, UNDECLARED
 from umbel.common.contracts import failure_codes
 from umbel.common.contracts.failure_report import REASONS
 from umbel.manifest.checks.programs import runs_program
@@ -137,12 +137,12 @@ def abandoned_in_a_row(history: Iterable[Mapping[str, Any]]) -> int:
 
 
 def withheld_in_a_row(history: Iterable[Mapping[str, Any]]) -> int:
-    """Counts the last committed rounds that each withheld a declared metric."""
+    """Counts the last committed rounds that each withheld a declared metric. Missing silos have their own alert."""
     count = 0
     for entry in history:
         if entry["outcome"] == "Committed":
             withheld = {reason for reason, number in (entry.get("withheld") or {}).items() if number}
-            count = count + 1 if withheld - {UNDECLARED} else 0
+            count = count + 1 if withheld - {UNDECLARED, MISSING_SILO} else 0
     return count
 
 

@@ -46,7 +46,7 @@ class Gate:
     def __init__(self, job: FederatedJob, saved: Json, *, simulated: bool = False) -> None:
         spec = job.spec
         applies = spec.pool is None and spec.privacy.differential_privacy is None
-        self._holds_figures = applies and spec.privacy.min_examples > 1 and not simulated
+        self._holds_figures = applies and spec.privacy.min_examples > 1
         self._rounds_digits = self._holds_figures and not simulated
         self._needs_one_population = applies and spec.privacy.min_cohort > 1 and not simulated
         self._evaluates_once = spec.only_evaluates  # so that evaluation is the job's end

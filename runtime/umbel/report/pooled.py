@@ -13,7 +13,7 @@ from umbel.report.charts import Series
 from umbel.report.metric_notes import describe_caveats
 from umbel.report.models import name_model, select_results
 from umbel.report.parts import figure, section, table
-from umbel.report.records import Record
+from umbel.report.records import Record, incomplete
 from umbel.sdk.metric_kinds.intervals import wilson
 from umbel.sdk.metric_kinds.score_groups import NOISE
 
@@ -32,7 +32,7 @@ NO_INTERVAL = (
 def pooled_section(records: Sequence[Record]) -> Iterator[str]:
     """Yields a section for each of the initial, the best and the last model that has such metrics."""
     for shown in select_results([record for record in records if record.pooled], records):
-        model = name_model(shown, records)
+        model = ", ".join([name_model(shown, records), *incomplete(shown)])
         rows = [
             [name, f"{shown.evaluate[name]:.4g}", " to ".join(f"{end:.3f}" for end in pooled.get("interval", ()))]
             for name, pooled in shown.pooled.items()

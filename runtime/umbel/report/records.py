@@ -164,7 +164,11 @@ class Record:
     @property
     def shows_only_loss(self) -> bool:
         """Whether the training silos' other metrics are withheld, because the round or its evaluation lacks a silo."""
-        return bool(self.withheld.get(MISSING_SILO)) and labelled(self).keys() <= {LOSS, f"training {LOSS}"}
+        if self.evaluation.get("silos"):
+            lacks_silo, values = bool(self.evaluation.get("missing")), self.evaluate
+        else:
+            lacks_silo, values = self.examples is None, self.train
+        return lacks_silo and bool(self.withheld.get(MISSING_SILO)) and values.keys() <= {LOSS}
 
     @property
     def test_shows_only_loss(self) -> bool:
@@ -313,11 +317,11 @@ def incomplete(record: Record) -> list[str]:
     """Returns a remark if the round's metrics lack silos; otherwise none."""
     silos = record.evaluation.get("silos", 0)
     missing = record.evaluation.get("missing", 0)
-    if missing and silos and record.shows_only_loss:
-        return [f"evaluated by {silos} of {silos + missing} silos, so {ONLY_LOSS}"]
-    if record.shows_only_loss and record.examples is None and not silos:
-        return [f"a silo is missing, so {ONLY_LOSS}"]
-    return [f"evaluated by {silos} of {silos + missing} silos"] if missing and record.evaluate else []
+    remark = f"evaluated by {silos} of {silos + missing} silos" if silos else "a silo is missing"
+    if record.shows_only_loss:
+        has_loss = LOSS in (record.evaluate if silos else record.train)
+        return [f"{remark}, so {ONLY_LOSS if has_loss else 'no metric is shown'}"]
+    return [remark] if missing and record.evaluate else []
 
 
 def incomplete_test(record: Record) -> list[str]:

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import numpy as np
+import pandas as pd
 import pytest
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
@@ -14,7 +15,12 @@ from sklearn.metrics import log_loss, recall_score, roc_auc_score
 
 from umbel import metrics
 from umbel.aggregation.digits import round_estimate
+from umbel.aggregation.release import Reducer
+from umbel.analytics.report.training_export import export_training
 from umbel.common.contracts.final_results import parse_results, read_results, write_results
+from umbel.core.gate import Gate
+from umbel.core.held_results import HeldResults
+from umbel.core.round_record import RoundRecord
 from umbel.report.models import tabulate_models
 from umbel.report.page import render
 from umbel.runner import progress, status
@@ -133,6 +139,37 @@ def test_the_console_and_the_report_say_why_a_round_has_only_a_loss_and_show_the
     page = render(report_of(*history))
     assert "that lacks a silo shows only its loss" in page
     assert "Pooled data: model of round 2" in page
+
+
+def test_the_export_has_the_last_complete_test_beside_a_last_model_with_only_a_loss(tmp_path):
+    export_training(report_of(*Study(total=3, absent={(3, "w")}).read()), tmp_path, "study")
+    assert set(pd.read_csv(tmp_path / "estimates.csv").metric) == {"loss"}
+    assert set(pd.read_csv(tmp_path / "round-2-estimates.csv").metric) == ALL_METRICS
+    assert "tested by 3 of 4 test silos, so only the loss is shown" in (tmp_path / "metrics.csv").read_text("utf-8")
+
+
+def test_a_simulation_has_all_digits_and_publishes_its_figures_once():
+    job = make_job(3, role="Train")
+    record = RoundRecord(1, 1, 0.0, evaluate={"m": 0.123456}, evaluation={"silos": 3, "missing": 1})
+    record.pooled = {"m": {"interval": [0.1, 0.2], "matrix": [[20, 30], [40, 50]]}}
+    gate = Gate(job, {}, simulated=True)
+    gate.pass_training_silos(record, Reducer({}))
+    gate.note_release(record)
+    assert (record.evaluate, record.pooled) == ({"m": 0.123456}, {"m": {"interval": [0.1, 0.2]}})
+    assert gate.list_final_results()[0]["pooled"]["m"]["matrix"] == [[20, 30], [40, 50]]
+
+
+def test_a_closing_round_gets_the_figures_of_the_metrics_that_it_keeps():
+    held = HeldResults({})
+    validation, test = ({"matrix": [[count]]} for count in (20, 30))
+    held.add(4, {"metrics": {"m": 1}, "pooled": {"m": validation}}, is_complete=True, is_best=False, kept=())
+    closing = {"metrics": {"m": 0, "n": 0}, "pooled": {"m": test, "n": test}}
+    held.add(5, closing, is_complete=True, is_best=False, kept=["m"])
+    assert [(found["round"], found["pooled"]) for found in HeldResults(held.to_json()).list_results()] == [
+        (4, {"m": validation}),
+        (5, {"m": validation}),
+        (5, {"n": test}),
+    ]
 
 
 @pytest.mark.parametrize("silo", ["a", "w"])

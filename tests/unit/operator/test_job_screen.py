@@ -42,6 +42,15 @@ def test_a_warning_comes_from_the_condition_only_if_the_status_lacks_it(whole: A
     assert [line for line in lines if line.startswith("warning")] == [f"warning  {shown}"]
 
 
+def test_a_round_with_only_a_loss_says_why_and_shows_the_last_complete_one() -> None:
+    loss, auc = ({"name": name, "phase": "evaluate", "value": 0.75} for name in ("loss", "auc"))
+    complete = {"round": 1, "evaluation": {"silos": 4, "missing": 0}, "metrics": [loss, auc]}
+    last = {"round": 2, "evaluation": {"silos": 3, "missing": 1}, "metrics": [loss], "withheld": {"missing_silo": 1}}
+    shown = " ".join(screen(metrics=[loss], history=[complete, last]))
+    assert "evaluated by 3 of 4 silos, so only the loss is shown" in shown
+    assert "last complete evaluation, in round 1: loss 0.75, auc 0.75" in shown
+
+
 def test_an_image_that_cannot_be_pulled_comes_before_approvals() -> None:
     conditions = [
         {"type": "Progressing", "status": "True", "reason": "WaitingForApproval"},

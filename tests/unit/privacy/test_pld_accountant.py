@@ -14,7 +14,7 @@ from scipy.stats import norm
 from umbel.client.privacy.protection import Protection
 from umbel.core.example_dp import make_dp_sgd_settings
 from umbel.manifest.changes import state_settings
-from umbel.manifest.checks.risks import risks
+from umbel.manifest.errors import JobError
 from umbel.manifest.migration import DEFAULTS_OF_0_10, migrate
 from umbel.privacy import pld_accountant
 from umbel.privacy.loss_distribution import Grid, sampled_gaussian
@@ -144,11 +144,9 @@ def test_other_jobs_have_the_terms_that_released_silos_know(noise: dict[str, Any
 
 
 @pytest.mark.parametrize("noise", [{"unit": "Member"}, {"delta": 1e-12}, {"epsilon": 101}])
-def test_where_pld_does_not_apply_a_warning_says_so(noise: dict[str, Any]) -> None:
-    asked = job(accounting="PLD", **noise)
-    assert noise_of(asked) == noise_of(job(**noise))
-    assert any("PLD has no effect" in risk.message for risk in risks(asked))
-    assert not any("PLD" in risk.message for risk in risks(job(**noise)))
+def test_where_pld_does_not_apply_it_is_refused(noise: dict[str, Any]) -> None:
+    with pytest.raises(JobError, match="accounting: PLD needs DP-SGD"):
+        job(accounting="PLD", **noise)
 
 
 @pytest.mark.parametrize("given", [{}, {"accounting": "Renyi"}, {"accounting": "PLD"}])

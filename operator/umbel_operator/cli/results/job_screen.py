@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
 
+from umbel.aggregation.release import MISSING_SILO
 from umbel.common.console_table import format_table
 from umbel.common.contracts import failure_codes, job_states, silo_rows
 from umbel.common.contracts.failure_report import bounded
@@ -29,6 +30,7 @@ from umbel.common.contracts.silo_causes import (
 from umbel.common.contracts.silo_rows import SiloRow
 from umbel.manifest.checks.risks import CONDITION as SETTINGS_AT_RISK
 from umbel.report.gains import describe_gains
+from umbel.report.records import ONLY_LOSS
 from umbel.report.units import describe_times_left, in_rounds
 from umbel_operator.cli.overview import job_state
 from umbel_operator.conditions import MESSAGE_CHARACTERS, find, seconds
@@ -333,6 +335,22 @@ def _learning(status: Object) -> Iterator[str]:
             yield f"{entry['name']} {entry['value']:.4g} (initial model)"
     if not latest and any(entry.get("withheld") for entry in status.get("history") or ()):
         yield "none is released: they are not in spec.metrics, or too few silos or examples are behind them"
+    yield from _missing_silos(status.get("history") or [], {entry["name"] for entry in shown})
+
+
+def _missing_silos(history: list[Object], names: set[str]) -> Iterator[str]:
+    """Says if the latest evaluation lacks a silo. If it has only its loss, the last complete one follows."""
+    evaluated = [entry for entry in history if (entry.get("evaluation") or {}).get("silos")]
+    if not (names and evaluated and (missing := evaluated[-1]["evaluation"].get("missing"))):
+        return
+    silos = evaluated[-1]["evaluation"]["silos"]
+    only_loss = names == {"loss"} and (evaluated[-1].get("withheld") or {}).get(MISSING_SILO)
+    yield f"evaluated by {silos} of {silos + missing} silos" + (f", so {ONLY_LOSS}" if only_loss else "")
+    complete = [entry for entry in evaluated if not entry["evaluation"].get("missing")]
+    if only_loss and complete:
+        _, shown = _select_metrics(complete[-1].get("metrics") or [])
+        values = ", ".join(f"{entry['name']} {entry['value']:.4g}" for entry in shown)
+        yield f"last complete evaluation, in round {complete[-1]['round']}: {values}"
 
 
 def _cut_short(status: Object) -> Iterator[str]:

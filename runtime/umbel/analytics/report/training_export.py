@@ -87,8 +87,10 @@ def _export_gains(
 
 
 def _export_test_silos(report: Report) -> Iterator[ExportedFile]:
-    """Yields the estimates and figures of the last model, and those of the best one if the job has kept another."""
-    for record, prefix in zip(reversed(by_silo.shown_records(report.records)), ("", "best-"), strict=False):
+    """Yields the estimates and figures of the last model, and those of any other evaluation that the report shows."""
+    shown = by_silo.shown_records(report.records)
+    for record in reversed(shown):
+        prefix = "" if record is shown[-1] else f"{_name_earlier(record, report.records)}-"
         if record.external is None:
             continue
         model = "" if report.evaluation else f" of the {models.name_model(record, report.records)} in test silos"
@@ -113,6 +115,13 @@ def _export_test_silos(report: Report) -> Iterator[ExportedFile]:
             yield _export_numbers(f"{prefix}thresholds", [header, *rows], [note])
 
 
+def _name_earlier(record: Record, records: Sequence[Record]) -> str:
+    """Returns the word in the file names of an evaluation before the last."""
+    if record is models.find_best(records):
+        return "best"
+    return f"round-{record.round}" if record.round else "initial"
+
+
 def _export_numbers(name: str, rows: Table, notes: Sequence[str]) -> ExportedFile:
     def format_cell(cell: object) -> str:
         if isinstance(cell, float):  # a large mean can differ from the ends of its interval only in the decimals
@@ -133,7 +142,7 @@ def _export_metrics(records: Sequence[Record], labels: Mapping[str, str]) -> Ite
 def _export_by_silo(records: Sequence[Record], initial: Record | None) -> Iterator[ExportedFile]:
     shown = by_silo.select_reported(records)
     for record in shown:
-        name = "by-silo" if record is shown[-1] else "by-silo-best" if record.round else "by-silo-initial"
+        name = "by-silo" if record is shown[-1] else f"by-silo-{_name_earlier(record, records)}"
         notes = [by_silo.name_table(record, records), by_silo.explain_table(record)]
         yield _export_table(name, by_silo.rows_of(record, initial), notes)
 

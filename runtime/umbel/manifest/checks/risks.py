@@ -160,11 +160,15 @@ def _privacy(spec: Spec) -> Iterator[Risk]:
     privacy = spec.privacy
     if privacy.min_cohort < 3:
         who = "one silo's own update" if privacy.min_cohort == 1 else "one silo's update to the other"
+        if privacy.min_cohort == 1 and not spec.app.program:
+            who += ", and the metrics of two rounds can show an absent silo's numbers"
         yield Risk("spec.privacy.minCohort", f"{privacy.min_cohort} is less than 3: a released model can show {who}")
     if privacy.min_examples < 11:
         message = (
             f"{privacy.min_examples} is less than 11: released numbers can reveal information about individual examples"
         )
+        if privacy.min_examples == 1 and not spec.app.program:
+            message += ", because metrics have all their digits, and curves have no noise"
         yield Risk("spec.privacy.minExamples", message)
     if spec.analysis is not None and spec.analysis.rules_apply_to == "Sum":
         message = "Sum: the silos trust the hub with the thresholds; each site must set policy.privacy.allowRulesOnSum"
@@ -179,9 +183,6 @@ def _privacy(spec: Spec) -> Iterator[Risk]:
     if (noise.max_participations or 0) > spec.rounds.total > 0:
         message = f"{noise.max_participations} is more than spec.rounds.total, and may need more noise than no bound"
         yield Risk("spec.privacy.differentialPrivacy.maxParticipations", message)
-    if noise.accounting == "PLD" and not noise.is_tight:
-        needs = "it needs DP-SGD, an epsilon of at most 100 and a delta of at least 1e-8"
-        yield Risk("spec.privacy.differentialPrivacy.accounting", f"PLD has no effect, and Renyi is used: {needs}")
 
 
 def _member_noise(spec: Spec) -> Iterator[Risk]:

@@ -15,7 +15,7 @@ from umbel.manifest.fields.job import Spec
 
 
 def refusals(spec: Spec) -> Iterator[Fault]:
-    for check in (_plateau, _evaluations, _only_copy, _selection, _trials):
+    for check in (_plateau, _evaluations, _only_copy, _selection, _trials, _accountant):
         yield from check(spec)
 
 
@@ -57,6 +57,13 @@ def _selection(spec: Spec) -> Iterator[Fault]:
     elif (spec.strategy.weighting or default) == "Examples":
         fault = "ByExamples counts a silo's size twice, because updates are weighted by examples too"
         yield Fault(field, fault, "set spec.strategy.weighting: Uniform")
+
+
+def _accountant(spec: Spec) -> Iterator[Fault]:
+    noise = spec.privacy.differential_privacy
+    if noise is not None and noise.accounting == "PLD" and not noise.is_tight:
+        fault = "PLD needs DP-SGD, an epsilon of at most 100 and a delta of at least 1e-8"
+        yield Fault("spec.privacy.differentialPrivacy.accounting", fault, "remove it")
 
 
 def _trials(spec: Spec) -> Iterator[Fault]:

@@ -22,6 +22,7 @@ from umbel.common import files
 from umbel.common.contracts import job_states
 from umbel.common.contracts.failure_codes import FailureCode
 from umbel.common.contracts.failure_report import code_of
+from umbel.common.contracts.final_results import write_results
 from umbel.common.contracts.gain_baselines import MetricExtremes
 from umbel.core.gain_keeper import NO_COMPARISON
 from umbel.core.round_record import RoundRecord
@@ -357,6 +358,7 @@ class _Progress:
                     history.write(line)
                     self._take(records.parse(record))
             if isinstance(simulator, Simulator):
+                write_results(self._run.server_state, simulator.results)
                 scripted_silos.finish(simulator, self._faults)
         except KeyboardInterrupt:
             stopped = True
