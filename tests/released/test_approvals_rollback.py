@@ -1,4 +1,4 @@
-"""After a rollback, 0.8.0 reads the approvals and the audit record that today's commands have written."""
+"""After a rollback, 0.10.0 reads the approvals and the audit record that today's commands have written."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ pytestmark = pytest.mark.process
 COMMANDS = """
 import sys
 from umbel_operator.cli.at_silo.agent import agent
-assert "prune" not in agent.commands
+assert sys.modules["umbel_operator"].__file__.startswith(sys.path[0])
 for command in ("pending", "audit"):
     agent([command, *sys.argv[1:]], standalone_mode=False)
 """
 
 
-def test_a_change_request_becomes_a_plain_denial(tmp_path: Path) -> None:
+def test_a_change_request_and_the_audit_record_are_read(tmp_path: Path) -> None:
     silo = AskingSilo(tmp_path)
     storage = FolderStorage(silo.state)
     where = [f"--site={silo.file}", f"--state-dir={silo.state}"]
@@ -46,9 +46,9 @@ def test_a_change_request_becomes_a_plain_denial(tmp_path: Path) -> None:
     asyncio.run(audit_record.append(storage.record, [{**entry, "by": "ada"} for entry in removals]))
     assert umbel("agent", "pending", *where).splitlines()[1].endswith("Waiting")
 
-    path = os.pathsep.join(str(taken_from(HERE / "8bcd2e04", part, tmp_path)) for part in ("runtime", "operator"))
+    path = os.pathsep.join(str(taken_from(HERE / "547be614", part, tmp_path)) for part in ("operator", "runtime"))
     command = [sys.executable, "-P", "-c", COMMANDS, *where]
     output = subprocess.check_output(command, env={**os.environ, "PYTHONPATH": path}, text=True)
-    assert output.splitlines()[1].endswith("Denied")
+    assert output.splitlines()[1].endswith("Waiting")
     assert output.count("prune-failed") == 2
     assert "5 entries, intact" in output

@@ -31,7 +31,7 @@ async def test_it_stays_until_the_operator_stops_it(tmp_path: Path) -> None:
         assert await asyncio.to_thread(server.process.wait, PATIENCE) == exit_codes.FAILED
 
 
-async def test_it_exits_under_an_earlier_operator(tmp_path: Path) -> None:
+async def test_it_exits_if_no_operator_asks_it_to_stay(tmp_path: Path) -> None:
     with deployed(tmp_path, manifest(SILOS), more=("--operator", OPERATOR)) as server:
         await call(server, "POST", "/cancel")
         while (await call(server, "GET", "/status"))["phase"] != "Failed":  # noqa: ASYNC110

@@ -55,7 +55,7 @@ def test_a_server_learns_nothing_about_other_files(name: str, tmp_path: Path) ->
     assert not check_in(tmp_path / "silo").differs_from({name.format(tmp=tmp_path): "a wrong guess"})
 
 
-def test_an_earlier_server_and_installed_code_have_no_digests(tmp_path: Path) -> None:
+def test_installed_code_has_no_digests(tmp_path: Path) -> None:
     assert not check_in(tmp_path).differs_from({})
     assert served_digests("installed.client:app", (str(tmp_path),)) == {}
 
