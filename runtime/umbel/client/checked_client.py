@@ -26,7 +26,7 @@ from umbel.client.reporting.notices import Notices
 from umbel.client.scripts.client import ScriptClient
 from umbel.client.storage.client_files import ClientFiles
 from umbel.common.contracts import failure_codes
-from umbel.common.contracts.failure_report import CODE, DATA, Failure
+from umbel.common.contracts.failure_report import CODE, DATA, Failure, add_remedy
 from umbel.common.contracts.script_command import ScriptCommand
 from umbel.core import example_dp
 from umbel.core.caller import Caller, Unfinished, describe_remark
@@ -285,7 +285,8 @@ class CheckedClient(Caller):
             why = "returned what cannot be sent"
             failure = self._failure(error)
         except BaseException as error:  # SystemExit and panics of Rust libraries are not derived from Exception
-            log.exception("round %d: the client's `%s` raised an exception; this silo declines", task.round, method)
+            text = add_remedy(f"the client's `{method}` raised an exception; this silo declines", error)
+            log.exception("round %d: %s", task.round, text)
             self._notices.tell(notices.CODE, *notices.raised(error))
             why = f"raised {type(error).__name__}"
             failure = self._failure(error)
@@ -411,4 +412,4 @@ def _or_app_error(method: str, call: Callable[[], Value]) -> Value:
         raise AppError(str(error)) from error
     except BaseException as error:
         log.exception("the client's `%s` raised", method)
-        raise AppError(f"`{method}` raised {type(error).__name__}: {error}") from error
+        raise AppError(add_remedy(f"`{method}` raised {type(error).__name__}: {error}", error)) from error

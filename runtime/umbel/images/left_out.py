@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from umbel.common.contracts.image_files import ignore_line
 from umbel.images import context
 from umbel.images.selection import Selection
 
@@ -69,9 +70,8 @@ def _advise(selection: Selection, paths: Sequence[Path]) -> str:
         if path in selection.datasets:
             remedy = "it is a dataset in the manifest or simulation.yaml, so use spec.app.sample instead"
         else:
-            # The ignore file has no escapes, so ? stands for each unusual character.
-            line = re.sub(r"[^\w./ -]|^ | $", "?", path.as_posix()) + ("/**" if _is_folder(selection, path) else "")
-            remedy = f"if every silo may read it, add the line !{line} to {selection.ignore_file.name}"
+            line = ignore_line(path) + ("/**" if _is_folder(selection, path) else "")
+            remedy = f"if every silo may read it, add the line {line} to {selection.ignore_file.name}"
         sentences.append(f"The build left out {_show(selection, path)}; {remedy}")
     return ". ".join(sentences)
 

@@ -1,7 +1,7 @@
 """Decides when failures of the job's code end the job, although a quorum is left.
 
-A failure code of one listed silo always does. In a pool, a quorum of devices has to report the same code while no
-device delivers a result of that kind, so that a few devices cannot end the job.
+A failure code of one listed silo does, unless it only explains an ordinary failure. In a pool, a quorum of devices has
+to report the same code while no device delivers a result of that kind, so that a few devices cannot end the job.
 
 A job that needs every silo also ends at the first update that is not finite or out of range, and before a second round
 in a row, or its only round, is committed without a silo whose code has failed. Absent silos are not counted here.
@@ -48,12 +48,12 @@ class FailingCode:
         code = failure_codes.look_up(event.code)
         if code in failure_codes.OF_UPDATES:
             return _fail(code) if code and self._needs_every_silo else None
-        if code is not None:
+        if code is not None and code is not failure_codes.FILE_NOT_IN_IMAGE:
             return self._count_device(event, code) if self._spec.pool else _fail(code)
         if event.during == "evaluation" or event.silo in self._spec.test_silos or not self._needs_every_silo:
             return None
         (self._gave_up if event.during == "start" else self._failed).add(event.silo)
-        return _fail(failure_codes.CODE_KEEPS_FAILING) if event.silo in self._left_out else None
+        return _fail(code or failure_codes.CODE_KEEPS_FAILING) if event.silo in self._left_out else None
 
     def _count_device(self, event: ev.SiloFailed, code: FailureCode) -> do.Finish | None:
         if event.during == "start":  # a device that is restarted again and again may have a new name each time

@@ -32,6 +32,17 @@ def test_one_listed_silo_fails_the_job_and_the_open_round_is_not_committed() -> 
     assert not of(play.done, do.Commit)
 
 
+def test_a_missing_file_ends_a_job_only_when_any_other_failure_would() -> None:
+    every_silo = job(rounds={"quorum": None})
+    failing = FailingCode(every_silo, RoundSettings(every_silo, SavedState()))
+    missing = ev.SiloFailed("s3", "FileNotInImage", "training")
+    assert failing.note_failure(missing) is None
+    failing.note_commit()
+    end = failing.note_failure(missing)
+    assert end is not None
+    assert end.reason == "FileNotInImage"
+
+
 def test_a_code_of_a_later_release_fails_the_job_and_is_not_repeated() -> None:
     end = only(Play().tell(ev.SiloFailed("s3", "patient 4711", "start")), do.Finish)
     assert end.reason == "WrongResult"

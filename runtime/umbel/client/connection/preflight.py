@@ -21,6 +21,7 @@ from umbel.client.channel.requests import TRIAL, DeclinedReply, Result, TaskRequ
 from umbel.client.protocol import messages
 from umbel.client.reporting import notices
 from umbel.client.work.user_code import UserCode
+from umbel.common.contracts.failure_codes import FILE_NOT_IN_IMAGE
 from umbel.common.contracts.failure_report import Failure
 from umbel.manifest.merging import ROLE_KEY
 from umbel.sdk.step_counter import TRIAL_STEPS
@@ -92,7 +93,8 @@ class PreflightTrial:
         evaluated = await self._evaluate(trained)
         failure = _failure(evaluated)
         was_stopped = trained.cut_short or trained.steps_done < trained.steps_planned
-        if not (was_stopped and failure and failure.code):  # if Umbel's own check is right, round 1 fails the job
+        is_own_check = failure is not None and failure.code not in ("", FILE_NOT_IN_IMAGE.name)
+        if not (was_stopped and is_own_check):  # if Umbel's own check is right, round 1 fails the job
             self._require_passed(evaluated)
 
     async def _start(self) -> None:

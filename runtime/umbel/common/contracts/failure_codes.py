@@ -71,6 +71,12 @@ CODE_KEEPS_FAILING: Final = _define(
     "a listed silo's code keeps failing, so the model would lack its data",
     "correct the failure that the silo's row shows, or set spec.rounds.quorum to go on without failing silos",
 )
+# This one only explains a failure, which counts as any other; see `image_files`.
+FILE_NOT_IN_IMAGE: Final = _define(
+    "FileNotInImage",
+    "the job's code opens a file that its image lacks",
+    "if `umbel build` lists that file as left out, add a line !FILE to .dockerignore, and build again",
+)
 
 # ---- metrics
 

@@ -19,7 +19,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import asdict, dataclass
 from typing import Final
 
-from umbel.common.contracts.failure_codes import FailureCode, look_up
+from umbel.common.contracts.failure_codes import FILE_NOT_IN_IMAGE, FailureCode, look_up
+from umbel.common.contracts.image_files import advise_on_missing_file, find_missing_file
 from umbel.errors import UmbelError, is_library
 
 CODE: Final = "Code"  # the job's code raised, crashed, or returned what cannot be sent
@@ -63,7 +64,7 @@ class Failure:
         Args:
             client: The job's client as ``module:object``. Its package counts as the job's code even if it is installed.
         """
-        code = code_of(error)
+        code = code_of(error) or (FILE_NOT_IN_IMAGE if any(map(find_missing_file, _with_causes(error))) else None)
         return cls(reason_of(error), exception_text(error, client), code.name if code else "")
 
     @classmethod
@@ -108,8 +109,10 @@ def describe_end(code: int) -> str:
 
 
 def add_remedy(text: str, error: BaseException) -> str:
-    """Puts the remedy for a full GPU before an exception's text. After torch's long one, a notice would cut it off."""
-    return f"{GPU_FULL}: {text}" if any(map(_is_gpu_full, _with_causes(error))) else text
+    """Puts the remedy for a full GPU or a missing file before an exception's text, which a notice may cut off."""
+    remedies = (GPU_FULL if _is_gpu_full(each) else advise_on_missing_file(each) for each in _with_causes(error))
+    remedy = next(filter(None, remedies), "")
+    return f"{remedy}: {text}" if remedy else text
 
 
 def reason_of(error: BaseException) -> str:
