@@ -8,6 +8,8 @@ from collections.abc import Iterator, Sequence
 from fnmatch import fnmatchcase
 from pathlib import Path
 
+from umbel.errors import CliError
+
 Parts = Sequence[str]  # of a path or a pattern
 Rule = tuple[bool, Parts]  # of an ignore file: whether it lets files in, and its pattern
 IGNORE_FILES = (".dockerignore", ".containerignore")
@@ -34,7 +36,12 @@ def parse_rules(text: str) -> list[Rule]:
 
 
 def read_rules(ignore: Path) -> list[Rule]:
-    return parse_rules(LISTED_RESULTS.sub("", read_text(ignore)))
+    """Raises CliError for another encoding than UTF-8, in which a line would silently keep nothing out."""
+    try:
+        text = ignore.read_text("utf-8-sig") if ignore.is_file() else ""
+    except UnicodeDecodeError:
+        raise CliError(f"{ignore}: is not UTF-8 text; save it as UTF-8") from None
+    return parse_rules(LISTED_RESULTS.sub("", text))
 
 
 def split_pattern(pattern: str) -> Parts:

@@ -185,6 +185,13 @@ def test_an_empty_folder_for_outputs_goes_in(job: Path) -> None:
     assert select(job).empty_folders == [Path("outputs")]
 
 
+@pytest.mark.parametrize("encoding", ["utf-16", "cp1252"])
+def test_an_ignore_file_in_another_encoding_is_refused(job: Path, encoding: str) -> None:
+    (job / ".dockerignore").write_text("schlüssel.py\n", encoding)
+    with pytest.raises(CliError, match="save it as UTF-8"):
+        select(job)
+
+
 def test_an_earlier_ignore_file_is_not_rewritten(job: Path) -> None:
     (job / ".dockerignore").write_text(EARLIER_IGNORE_FILE)
     recipe.write(job)
