@@ -95,7 +95,9 @@ REFUSALS: Final = {
     "NamespaceNotAllowed": _refusal("does not allow jobs from this namespace"),
     "JobNotAllowed": _refusal("does not allow a job with this name"),
     "ServerNotAllowed": _refusal("does not allow the server's address (spec.server.expose)"),
-    "DatasetNotAllowed": _refusal("does not let this job use that dataset"),
+    "DatasetNotAllowed": _refusal(
+        "does not let this job use that dataset", f"{ASK_SILO} to add the job to the dataset's namespaces or jobs"
+    ),
     "OverCeiling": _refusal("does not allow that many resources per client", FEWER_RESOURCES),
     "TooLong": _refusal("does not allow a job to run that long", "lower spec.activeDeadlineSeconds"),
     "TimeUsedUp": _refusal("does not allow the job any more time", "continue it as a new job, with spec.continueFrom"),
