@@ -12,7 +12,7 @@ from umbel.manifest.fields.analysis import MAX_STEPS, Analysis, Glm
 from umbel.manifest.fields.scalars import Part
 from umbel.manifest.migration import DEFAULTS_OF_0_10
 
-FIELDS = ("spec.preflight", "spec.analysis")
+FIELDS = ("spec.preflight", "spec.seed", "spec.analysis")
 IS_NEW = f"oldSelf.?status.?defaults.orValue('{DEFAULTS_OF_0_10}') != '{DEFAULTS_OF_0_10}'"
 
 
@@ -20,6 +20,7 @@ def rules() -> dict[str, str]:
     """Returns the rule for each of `FIELDS`."""
     return {
         "spec.preflight": f"{_same('spec.preflight')} || !({IS_NEW}) && {_both_false('spec', 'preflight')}",
+        "spec.seed": f"{_same('spec.seed')} || !({IS_NEW}) && {_both_zero('spec', 'seed')}",
         "spec.analysis": f"{_same('spec.analysis')} || !({IS_NEW}) && {_same_analysis_but_robust()}",
     }
 
@@ -51,6 +52,10 @@ def _both_have(path: str) -> str:
 
 def _both_false(path: str, name: str) -> str:
     return f"!self.{path}.?{name}.orValue(false) && !oldSelf.{path}.?{name}.orValue(false)"
+
+
+def _both_zero(path: str, name: str) -> str:
+    return f"self.{path}.?{name}.orValue(0) == 0 && oldSelf.{path}.?{name}.orValue(0) == 0"
 
 
 def _names(part: type[Part], but: str) -> list[str]:

@@ -201,7 +201,7 @@ class TestWhatMayChange:
         less = {**copy.deepcopy(full), "spec": removed(copy.deepcopy(full["spec"]), steps)}
         more = copy.deepcopy(bare)
         put(more["spec"], steps, CHANGES[path][1])
-        default = False if path == "preflight" else FIELDS[steps].get("default")  # see test_crds_upgrade.py
+        default = {"preflight": False, "seed": 0}.get(path, FIELDS[steps].get("default"))  # see test_crds_upgrade.py
         before, later = CHANGES[path]
         assert (f"spec.{path}: {CANNOT_CHANGE}" in after(jobs, full, less)) == (not mutable(path) and before != default)
         assert (f"spec.{path}: {CANNOT_CHANGE}" in after(jobs, bare, more)) == (not mutable(path) and later != default)

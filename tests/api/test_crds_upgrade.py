@@ -125,6 +125,7 @@ def test_an_unchanged_manifest_is_accepted_and_changes_nothing(upgraded: tuple[J
     ("name", "change"),
     [
         ("bare", {"preflight": True}),
+        ("bare", {"seed": 1}),
         ("noise", {"rounds": {"total": 51}}),
         ("analysis", analysis(robust=True)),
         ("analysis", analysis(formula="x ~ y")),
@@ -137,7 +138,9 @@ def test_a_change_is_still_refused(upgraded: tuple[Jobs, Any], name: str, change
         upgraded[0].write(CLIENT, job(f"client-{name}", **JOBS[name] | change))
 
 
-@pytest.mark.parametrize(("name", "off"), [("bare", {"preflight": False}), ("analysis", analysis(robust=False))])
+@pytest.mark.parametrize(
+    ("name", "off"), [("bare", {"preflight": False}), ("noise", {"seed": 0}), ("analysis", analysis(robust=False))]
+)
 def test_a_new_job_cannot_drop_a_value_that_is_no_longer_the_default(
     upgraded: tuple[Jobs, Any], name: str, off: dict[str, Any]
 ) -> None:

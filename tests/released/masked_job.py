@@ -60,7 +60,7 @@ def start(
         "evaluation": {"everyRounds": 0},
     }
     spec = {"privacy": {"secureAggregation": "Everyone"}, "silos": [{"name": it, "dataset": it} for it in SILOS]}
-    spec |= training | changes
+    spec |= {"seed": 0} | training | changes  # with a seed, the clients of both releases sign the same terms
     job = {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "spec": spec}
     (folder / "job.yaml").write_text(yaml.safe_dump(job | {"metadata": {"name": JOB, "namespace": NAMESPACE}}))
     (folder / "client.py").write_text(CLIENT)

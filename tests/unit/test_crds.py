@@ -76,7 +76,7 @@ def in_words(node: Mapping[str, Any]) -> dict[str, Any]:
 
 
 EXPECTED = dict(as_crd({"$ref": "#/$defs/Spec", "description": "What the job is to do."}, "spec"))
-STAY_UNSET = {"spec.preflight", "spec.rounds.total", "spec.rounds.timeoutSeconds", "spec.metrics[].mean"}
+STAY_UNSET = {"spec.preflight", "spec.seed", "spec.rounds.total", "spec.rounds.timeoutSeconds", "spec.metrics[].mean"}
 STAY_UNSET |= {"spec.analysis.results"}
 SPEC = dict(crd_nodes(schema("federatedjobs")["properties"]["spec"], "spec"))
 
@@ -172,7 +172,7 @@ def test_the_message_of_a_rule_has_a_remedy(name: str) -> None:
         assert "; " in text, rule
 
 
-@pytest.mark.parametrize("name", ["total", "timeoutSeconds", "preflight", "mean", "robust"])
+@pytest.mark.parametrize("name", ["total", "timeoutSeconds", "preflight", "seed", "mean", "robust"])
 def test_a_rule_asks_for_a_field_that_stays_unset_before_it_reads_it(name: str) -> None:
     for _, node in crd_nodes(schema("federatedjobs"), ""):
         for rule in node.get("x-kubernetes-validations", ()):

@@ -4,8 +4,8 @@ The user's code may raise, return the wrong type, leave the model unchanged, or 
 late, such a mistake is a wrong model. So every call of `fit`, `evaluate` and `training_loss` goes through this module,
 which explains the mistake where it happens.
 
-It promises the user's code a fresh working copy of the model, and random seeds that depend only on the job, the round
-and the silo. It promises the rest of Umbel that a result has the model's layout and only finite weights.
+It promises the user's code a fresh working copy of the model, and random seeds that depend only on the job, the round,
+the silo and its secret. It promises the rest of Umbel that a result has the model's layout and only finite weights.
 
 A real silo and a simulation each have a subclass of `Caller`. It says where the client object, its context and
 its time come from, and who is told about a fault.
@@ -36,7 +36,7 @@ from umbel.sdk.call_report import CallReport
 from umbel.sdk.context import Context, call_of
 from umbel.sdk.gradient_additions import GradientAdditions
 from umbel.sdk.reported_metrics import Remark
-from umbel.sdk.seeding import Seeds, seed_each, seeds_of
+from umbel.sdk.seeding import Seeds, derive_secret, seed_each, seeds_of
 from umbel.sdk.step_counter import StepCounter
 
 TRAINING_LOSS = "training_loss"  # the scalar's name in the protocol
@@ -105,11 +105,18 @@ class Caller(ABC):
     def handle_error(self, method: str, error: BaseException) -> FailedCall:
         """Returns why one client has no result, or raises if the others cannot go on."""
 
+    def _secret_for(self, method: str) -> int:
+        """Returns 0 if the silo has none. With a shared secret, a metric's noise could cancel that of an update."""
+        return self.job.secret and derive_secret(self.job.secret, method)
+
+    def _seeds(self, method: str, batch: TaskBatch) -> list[Seeds]:
+        return seeds_of(self._secret_for(method) or self.job.seed, batch.round, batch.silos)
+
     def fit(self, batch: TaskBatch) -> TrainedBatch:
         """Trains one model for each client."""
         models = self.working[np.newaxis] if self.in_place else self.job.model.rows(len(batch.silos))
         trained = TrainedBatch.before(batch, models)
-        for index, seeds in enumerate(seeds_of(self.job.seed, batch.round, batch.silos)):
+        for index, seeds in enumerate(self._seeds("fit", batch)):
             try:
                 self._fit_client(batch, index, seeds, trained)
             except (Exception, SystemExit) as error:
@@ -133,7 +140,7 @@ class Caller(ABC):
         additions = GradientAdditions(
             self._views(batch.anchor, index), self._views(batch.correction, index), batch.plain_rate
         )
-        parameters, context = self.make_arguments(batch, index, counter, additions)
+        parameters, context = self.make_arguments(batch, index, counter, additions, method="fit")
         if batch.after_step is not None:
             # A torch adapter calls the first with its module's tensors, and `ctx.steps` calls the second.
             additions.after_step = partial(batch.after_step, index)
@@ -241,11 +248,11 @@ class Caller(ABC):
     def compute_training_losses(self, batch: TaskBatch) -> list[float | FailedCall]:
         """Returns each client's loss on its training data, or why it has none."""
         results: list[float | FailedCall] = []
-        for index, seeds in enumerate(seeds_of(self.job.seed, batch.round, batch.silos)):
+        for index, seeds in enumerate(self._seeds(TRAINING_LOSS, batch)):
             try:
                 app = self.client(batch.silos[index])
                 seed_each(*seeds)
-                loss = app.training_loss(*self.make_arguments(batch, index, StepCounter()))
+                loss = app.training_loss(*self.make_arguments(batch, index, StepCounter(), method=TRAINING_LOSS))
                 number = reported_metrics.valid_metrics({TRAINING_LOSS: loss}, {})[0].get(TRAINING_LOSS, math.nan)
                 if not (math.isfinite(number) or self.follows):
                     raise ReturnError(f"`training_loss` returned {loss!r}; the strategy needs a finite number")
@@ -257,7 +264,7 @@ class Caller(ABC):
     def evaluate(self, batch: TaskBatch) -> list[Measurement | FailedCall]:
         """Returns the metrics of each client, or why it has none."""
         results: list[Measurement | FailedCall] = []
-        for index, seeds in enumerate(seeds_of(self.job.seed, batch.round, batch.silos)):
+        for index, seeds in enumerate(self._seeds("evaluate", batch)):
             try:
                 results.append(self._evaluate_client(batch, index, seeds))
             except (Exception, SystemExit) as error:
@@ -269,7 +276,7 @@ class Caller(ABC):
         app = self.client(silo)
         seed_each(*seeds)
         counter = self.make_counter(1.0)
-        parameters, context = self.make_arguments(batch, index, counter)
+        parameters, context = self.make_arguments(batch, index, counter, method="evaluate")
         evaluation = app.evaluate(parameters, context)
         table_reads.require_local_values_applied(context)
         for remark in counter.report.remarks:
@@ -293,7 +300,12 @@ class Caller(ABC):
         return Measurement(examples, metrics, columns=counter.report.columns)
 
     def make_arguments(
-        self, batch: TaskBatch, index: int, counter: StepCounter, additions: GradientAdditions | None = None
+        self,
+        batch: TaskBatch,
+        index: int,
+        counter: StepCounter,
+        additions: GradientAdditions | None = None,
+        method: str = "",
     ) -> tuple[dict[str, Any], Context]:
         """Returns ``parameters`` and ``ctx`` for a call of the user's code. This resets the working copy."""
         state = batch.state(index)
@@ -302,6 +314,7 @@ class Caller(ABC):
         silo = batch.silos[index]
         call = Call(counter, additions or GradientAdditions(), job.local_parameters, job=job, published=self.published)
         call.closing_round = self.closing_round
+        call.secret = self._secret_for(method)
         if job.weight or job.weights or job.single_updates:
             call.weight = job.weights.get(silo, job.weight)
             call.single_updates = job.single_updates

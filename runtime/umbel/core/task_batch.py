@@ -58,6 +58,7 @@ class JoinedJob:
     metric_rules: MetricRules = field(default_factory=MetricRules)
     starts_from_file: bool = False  # spec.model.initial names a checkpoint
     has_masks: bool = False  # the job has secure aggregation
+    secret: int = field(default=0, repr=False)  # that of a real silo, if the job has no spec.seed
 
     @cached_property
     def query(self) -> Query:

@@ -215,7 +215,7 @@ def _read_settings(record: Record, job: FederatedJob, model: Path) -> tuple[int,
     the training: one like an adapter's alpha changes the model, and shows in no tensor."""
     try:
         spec = record["manifest"]["spec"]
-        seed = int(spec["seed"])
+        seed = int(spec.get("seed", 0))
         trained = _name_settings(spec["app"], spec["app"]["config"])
     except (KeyError, TypeError, ValueError, AttributeError):
         raise ExportError(f"{locate_record(model)}: is corrupt; restore, move or delete it") from None

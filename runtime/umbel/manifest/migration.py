@@ -37,6 +37,7 @@ CHANGES: Mapping[str, Mapping[str, Any]] = {
         "rounds.total": 50,
         "rounds.timeoutSeconds": 600,
         "preflight": False,
+        "seed": 0,
         "analysis.steps.glm.robust": False,
         "metrics.mean": True,
         "analysis.precision": Unwritten("Exact"),  # the field `results`

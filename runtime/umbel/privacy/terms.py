@@ -31,6 +31,8 @@ from umbel.privacy.rdp_accountant import Allowance, BudgetPlan, epsilon_at, gaus
 if TYPE_CHECKING:
     from umbel.job import FederatedJob
 
+UNSET_SEED = -1  # in the terms' text; an agent of 0.10 accepts only a number there
+
 
 @dataclass(frozen=True)
 class NoiseTerms:
@@ -164,6 +166,7 @@ class JobTerms:
     """The settings of a job that a silo approves, and to which its client then holds the server.
 
     Attributes:
+        has_secret_seeds: The job has no spec.seed. In `text`, its seed is then UNSET_SEED.
         silos: Each silo's own `config`, by its name. Under secure aggregation every silo of the secure sums is listed;
             with a program, a script or noise, those that have a `config`.
         threshold: The minimum number of silos behind a secure sum.
@@ -203,6 +206,7 @@ class JobTerms:
     test_silos: Mapping[str, Mapping[str, Any]] | None = None
     comparison: ComparisonTerms | None = None
     subgroups: Mapping[str, Sequence[str]] | None = None
+    has_secret_seeds: bool = False
 
     @classmethod
     def of(cls, job: FederatedJob) -> JobTerms:
@@ -221,6 +225,8 @@ class JobTerms:
             image=spec.app.image or "",
             client=spec.app.client,
             seed=spec.seed,
+            # An agent of 0.10 would find no trial with UNSET_SEED.
+            has_secret_seeds=spec.has_secret_seeds and not needs_trials(compares),
             config=dict(spec.settings().common),
             silos={silo.name: dict(silo.config) for silo in (spec.quorum_silos if masks else listed_silos)},
             strategy=spec.strategy.name,
@@ -270,6 +276,8 @@ class JobTerms:
         """
         try:
             fields = dict(json.loads(text))
+            if fields.get("seed") == UNSET_SEED:
+                fields |= {"seed": 0, "has_secret_seeds": True}
             if fields.get("comparison") is not None:
                 fields["comparison"] = ComparisonTerms(**fields["comparison"])
             return cls(**fields | {"noise": fields.get("noise") and NoiseTerms.of(fields["noise"])})
@@ -347,6 +355,8 @@ class JobTerms:
         unset = {"weights": None, "spool": None, "by_silo": False, "preparation": None, "test_silos": None}
         unset |= {"comparison": None, "subgroups": None}
         fields = {name: value for name, value in asdict(self).items() if name not in unset or value != unset[name]}
+        if fields.pop("has_secret_seeds"):
+            fields["seed"] = UNSET_SEED
         return json.dumps(fields, sort_keys=True, separators=(",", ":"))
 
     @cached_property

@@ -41,7 +41,7 @@ def agreed_context(approved: PrivacyFile, welcome: pb.Welcome, silo: str = "") -
         raise RefusedError("the server's Welcome cannot be read; use the same version of Umbel") from None
     masked = bool(terms.secure_aggregation)
     agrees = {
-        "spec.analysis": json.dumps(analysis, sort_keys=True) == json.dumps(terms.analysis, sort_keys=True),
+        "spec.analysis": _canonical(analysis) == _canonical(terms.analysis),
         "spec.privacy.minCohort": served.min_cohort == terms.min_cohort <= served.silos,
         "spec.privacy.minExamples": served.min_examples == terms.min_examples,
         "spec.seed": welcome.seed == terms.seed,
@@ -53,9 +53,10 @@ def agreed_context(approved: PrivacyFile, welcome: pb.Welcome, silo: str = "") -
     }
     differing = [field for field, same in agrees.items() if not same]
     if differing:
-        raise NotApproved(
-            f"{', '.join(differing)}: the server's job differs from the job that this silo approved in --privacy"
-        )
+        fault = f"{', '.join(differing)}: the server's job differs from the job that this silo approved in --privacy"
+        if isinstance(analysis, dict) and _canonical(analysis | {"results": "Rounded"}) == _canonical(terms.analysis):
+            fault += "; to approve its exact results, set spec.analysis.results: Exact there"
+        raise NotApproved(fault)
     if (terms.analysis or {}).get("rulesApplyTo") == "Sum" and not masked:
         raise RefusedError(
             "spec.analysis.rulesApplyTo: Sum needs secure aggregation; use --privacy with a job that enables it"
@@ -63,6 +64,7 @@ def agreed_context(approved: PrivacyFile, welcome: pb.Welcome, silo: str = "") -
     return {
         "config": config,
         "seed": terms.seed,
+        **({"secret_seeds": True} if terms.has_secret_seeds else {}),
         "analysis": analysis,
         "table": dict(approved.table),
         "min_examples": terms.min_examples,
@@ -70,6 +72,11 @@ def agreed_context(approved: PrivacyFile, welcome: pb.Welcome, silo: str = "") -
         "silos": served.silos,
         "by_silo": terms.by_silo,
     }
+
+
+def _canonical(analysis: object) -> str:
+    """On the wire and in the terms, an analysis without `results` has exact results."""
+    return json.dumps({"results": "Exact"} | analysis if isinstance(analysis, dict) else analysis, sort_keys=True)
 
 
 class AnsweringMember(Member):

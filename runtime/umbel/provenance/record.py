@@ -168,6 +168,8 @@ def _find_obstacles(origin: Origin, committed: Sequence[Attempt], round: int) ->
     spec = origin.manifest["spec"]
     if "differentialPrivacy" in spec["privacy"]:
         yield "differential privacy adds noise"
+    if "seed" not in spec and "analysis" not in spec and origin.made_by != SIMULATION:
+        yield "without spec.seed, each silo draws secret random numbers"
     if spec["rounds"]["mode"] == "Buffered":
         yield "in buffered mode, the order of the updates counts"
     if len(committed) < round:

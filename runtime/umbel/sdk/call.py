@@ -49,6 +49,9 @@ class ScriptJob(Protocol):
     @property
     def has_masks(self) -> bool: ...
 
+    @property
+    def secret(self) -> int: ...
+
 
 @dataclass(eq=False, slots=True)
 class Call:

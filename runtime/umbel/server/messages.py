@@ -19,6 +19,7 @@ from umbel.common.contracts.protocol_features import (
     EXAMPLE_PRIVACY,
     FREE_REPEATS,
     HOLDS_UPDATES,
+    SECRET_SEEDS,
 )
 from umbel.common.contracts.releases import OLDEST_SUPPORTED, is_too_old
 from umbel.core.coordinator import Coordinator
@@ -118,8 +119,10 @@ def features_needed(job: FederatedJob) -> set[str]:
 
 
 def privacy_features(job: FederatedJob) -> list[str]:
-    """Returns what Welcome says about secure aggregation, results by silo, evaluation jobs and held updates."""
+    """Returns what Welcome says about secure aggregation, results by silo, evaluation jobs, held updates and seeds."""
     announced = list(aggregation_of(job).announced)
+    if job.spec.has_secret_seeds:
+        announced.append(SECRET_SEEDS)
     if job.spec.results.by_silo:
         announced.append(BY_SILO)
     if job.spec.only_evaluates:

@@ -157,11 +157,14 @@ def test_a_manifest_cannot_ask_for_earlier_defaults() -> None:
 @pytest.mark.parametrize(
     ("spec", "fields"),
     [
-        ({"metrics": [{"name": "accuracy"}, {"name": "error", "mean": True}]}, ["rounds.timeoutSeconds", "preflight"]),
-        ({"rounds": {"timeoutSeconds": 600}, "preflight": False}, []),
+        (
+            {"metrics": [{"name": "accuracy"}, {"name": "error", "mean": True}]},
+            ["rounds.timeoutSeconds", "preflight", "seed"],
+        ),
+        ({"rounds": {"timeoutSeconds": 600}, "preflight": False, "seed": 0}, []),
         (
             {"app": {"script": "a.py"}, "preflight": True, "metrics": [{"name": "recall"}]},
-            ["rounds.total", "rounds.timeoutSeconds", "metrics[0].mean"],
+            ["rounds.total", "rounds.timeoutSeconds", "seed", "metrics[0].mean"],
         ),
         (
             {"app": {}, "rounds": {"timeoutSeconds": 600}, "analysis": WEIGHTED},

@@ -24,7 +24,8 @@ NOISE = {"differentialPrivacy": {"unit": "Member", "epsilon": 8, "delta": 1e-5, 
 def start(
     made_by: str = origins.HUB, state: Path = Path("/nowhere"), *, has_rounds: bool = False, **sections: Any
 ) -> origins.Origin:
-    spec = {"app": {"client": "client:app"}, "silos": [{"name": name, "dataset": "d"} for name in "abcd"], **sections}
+    silos = [{"name": name, "dataset": "d"} for name in "abcd"]
+    spec = {"app": {"client": "client:app"}, "seed": 0, "silos": silos, **sections}
     manifest = {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "j"}, "spec": spec}
     manifest["metadata"] = {"name": "j", "annotations": {"note": "SECRET-annotation"}}
     return origins.start_origin(state, resolve(parse(manifest)), "uid", made_by, has_rounds=has_rounds)

@@ -69,6 +69,14 @@ spec:
           reason: FieldValueForbidden
           fieldPath: .spec.preflight
         - rule: >-
+            (has(self.spec.seed) ? has(oldSelf.spec.seed) && self.spec.seed == oldSelf.spec.seed : !has(oldSelf.spec.seed))
+            || !(oldSelf.?status.?defaults.orValue('0.5') != '0.5') && self.spec.?seed.orValue(0) == 0
+            && oldSelf.spec.?seed.orValue(0) == 0
+          message: cannot change once the job exists; apply a new job, which may continue this one with
+            spec.continueFrom
+          reason: FieldValueForbidden
+          fieldPath: .spec.seed
+        - rule: >-
             (has(self.spec.analysis) ? has(oldSelf.spec.analysis) && self.spec.analysis == oldSelf.spec.analysis
             : !has(oldSelf.spec.analysis)) || !(oldSelf.?status.?defaults.orValue('0.5') != '0.5') &&
             has(self.spec.analysis) && has(oldSelf.spec.analysis) && (has(self.spec.analysis.columns)
@@ -2037,17 +2045,13 @@ spec:
                     type: boolean
                     default: false
               seed:
-                description: Seed of the initial model, of the selection of members and of the clients.
+                description: 'Public seed of the initial model, of the selection of members and of the
+                  clients. Set it to make a job repeatable. Default: 0, but each real silo mixes a secret
+                  into the random numbers of its training and evaluation.'
                 type: integer
                 minimum: 0
                 maximum: 4294967295
-                default: 0
                 format: int64
-                x-kubernetes-validations:
-                - rule: self == oldSelf
-                  message: cannot change once the job exists; apply a new job, which may continue this
-                    one with spec.continueFrom
-                  reason: FieldValueForbidden
               model:
                 description: The initial model, the parameters that stay in the silos, and the final model.
                 type: object

@@ -71,7 +71,7 @@ def details(
         yield "This silo only evaluates a model. It does not train."
     if terms.program or terms.preparation:
         yield REVEALING
-    fields = asdict(terms) | {"by_silo": terms.by_silo or None}
+    fields = asdict(terms) | {"by_silo": terms.by_silo or None, "has_secret_seeds": terms.has_secret_seeds or None}
     set_fields = {to_camel(name): value for name, value in fields.items() if value not in (None, "", [], {})}
     yield from yaml.safe_dump({"terms": set_fields}, sort_keys=False, default_flow_style=None, width=118).splitlines()
 

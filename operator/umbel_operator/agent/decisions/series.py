@@ -15,6 +15,7 @@ from typing import Any
 from pydantic import BaseModel, ConfigDict, Field, TypeAdapter, ValidationError, field_validator
 
 from umbel.common.contracts.script_command import ScriptCommand
+from umbel.privacy.terms import UNSET_SEED
 from umbel_operator.agent.decisions import terms as job_terms
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.values.answers import SeriesAnswer
@@ -65,6 +66,8 @@ class JobSeries(BaseModel):
         first = _values(self.first)
         other = _values(request)
         free = set(self.vary)
+        if (first.get(("seed",)), other.get(("seed",))) == ("0", str(UNSET_SEED)):
+            free.add("seed")  # the same public seed, and the silo adds a secret
         if "noise.rounds" in self.vary:
             free.add("noise.evaluations")  # which follow from the rounds
         differing = {path for path in first.keys() | other.keys() if first.get(path) != other.get(path)}

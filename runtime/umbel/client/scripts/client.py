@@ -375,7 +375,7 @@ class ScriptClient(Client):
         task = replace(task, plain_mean=task.plain_mean or _is_plain_mean(ctx), wants_top=self._wants_top(ctx))
         task = replace(task, metrics=list(_get_job(ctx).ranges), published=dict(call_of(ctx).published))
         task = replace(task, closing_round=call_of(ctx).closing_round, keeps_best=self.keeps_best)
-        task = replace(task, has_masks=_get_job(ctx).has_masks)
+        task = replace(task, has_masks=_get_job(ctx).has_masks, secret=_get_job(ctx).secret)
         task = replace(
             task, local_parameters=_get_job(ctx).local_parameters, starts_from_file=_get_job(ctx).starts_from_file
         )

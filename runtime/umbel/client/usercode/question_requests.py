@@ -15,6 +15,7 @@ from umbel.common.processes.child import ChildMessage
 from umbel.core.questions.answering import QUESTION_FAILED, Respondent
 from umbel.sdk.context import Dataset
 from umbel.sdk.questions import QuestionContext, Refusal
+from umbel.sdk.seeding import mix_secret, new_secret
 
 
 class QuestionRequests:
@@ -35,7 +36,9 @@ class QuestionRequests:
         """Takes the fields of `QuestionContext` that the job decides."""
         setup = self._setup
         dataset = Dataset(setup.dataset, Path(setup.data) if setup.data else None)
-        fields = request.fields["context"]
+        fields = dict(request.fields["context"])
+        if fields.pop("secret_seeds", False):
+            mix_secret(new_secret())
         fields = fields | {"table": (setup.table or {}) | fields.get("table", {})}
         context = QuestionContext(setup.silo, dataset, state_dir=Path(setup.state), **fields)
         self._respondent = Respondent(self._app, context)

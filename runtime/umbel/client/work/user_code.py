@@ -19,9 +19,10 @@ from umbel.client.reporting import notices
 from umbel.client.reporting.ending import final_round
 from umbel.client.reporting.notices import Notices
 from umbel.client.reporting.time_totals import Timekeeper
+from umbel.client.storage.seed_secret import open_secret
 from umbel.client.storage.tensor_files import remove_unfinished
 from umbel.common.contracts.failure_report import Failure
-from umbel.common.contracts.protocol_features import SECURE_AGGREGATION
+from umbel.common.contracts.protocol_features import SECRET_SEEDS, SECURE_AGGREGATION
 from umbel.common.contracts.script_command import ScriptCommand
 from umbel.privacy.noise import Noise
 from umbel.sdk.data_names import ranks
@@ -114,11 +115,17 @@ class UserCode:
         self.job_uid = ""
         self._imported = False
 
-    async def join(self, welcome: pb.Welcome, noise: Noise | None = None) -> None:
-        """Joins a job. Raises LayoutError if the server's layouts do not match, and SiloTooSmall."""
+    async def join(self, welcome: pb.Welcome, noise: Noise | None = None, *, secret_seeds: bool = False) -> None:
+        """Joins a job. Raises LayoutError if the server's layouts do not match, and SiloTooSmall.
+
+        Args:
+            secret_seeds: Whether the silo's terms ask for them, whatever the server says.
+        """
         await self.begin()
         job = replace(messages.job(welcome), noise=noise, has_masks=SECURE_AGGREGATION in welcome.features)
         remove_unfinished(self._state)  # or it would count as used space
+        if secret_seeds or SECRET_SEEDS in welcome.features:
+            job = replace(job, secret=open_secret(self._state, job.uid))
         needs = silo_needs(
             job.query, client_side_logic=bool(job.algorithm), codec=job.codec, model_differences=job.model_differences
         )

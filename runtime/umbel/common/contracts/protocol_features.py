@@ -58,6 +58,8 @@ FIXED_WEIGHTS: Final = "fixed-weights"
 HOLDS_UPDATES: Final = "holds-updates"
 # Since 0.10.0. In an evaluation job, it takes the variance of a concordance index, and the difference of two.
 CONCORDANCE_VARIANCE: Final = "concordance-variance"
+# Since 0.11.0. The job has no spec.seed, so a silo should train and evaluate with a secret in place of Welcome's seed.
+SECRET_SEEDS: Final = "secret-seeds"
 
 # ---- In both
 

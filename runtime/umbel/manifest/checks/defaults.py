@@ -45,6 +45,8 @@ def describe_changed_defaults(job: FederatedJob) -> Iterator[str]:
         yield "spec.rounds.timeoutSeconds: after 600 s, a round is now extended for a silo that is still working"
     if not spec.is_set("preflight") and not (spec.pool or spec.app.program or spec.continue_from):
         yield "spec.preflight: each silo now tries the job before round 1"
+    if spec.has_secret_seeds:
+        yield "spec.seed: each real silo now draws secret random numbers; set it to get the same model in every run"
     if spec.analysis and not spec.analysis.is_set("precision"):
         yield "spec.analysis.results: the results are now rounded; Exact needs each site's allowExactResults"
     for number, step in enumerate(spec.analysis.steps if spec.analysis else ()):

@@ -125,7 +125,10 @@ class Spec(PartWithUnset):
         default=0,
         ge=0,
         le=2**32 - 1,
-        description="Seed of the initial model, of the selection of members and of the clients.",
+        json_schema_extra=stays_unset,
+        description="Public seed of the initial model, of the selection of members and of the clients. Set it to "
+        "make a job repeatable. Default: 0, but each real silo mixes a secret into the random numbers of its training "
+        "and evaluation.",
     )
     model: Model = Field(
         default_factory=Model,
@@ -238,6 +241,11 @@ class Spec(PartWithUnset):
     def test_silos(self) -> frozenset[str]:
         """The names of the silos that only evaluate."""
         return frozenset(silo.name for silo in self.silos if silo.role == "Evaluate")
+
+    @property
+    def has_secret_seeds(self) -> bool:
+        """Whether real silos mix a secret into the random numbers of the user's code. An analysis has no such code."""
+        return not self.is_set("seed") and self.analysis is None
 
     @property
     def is_uncapped(self) -> bool:

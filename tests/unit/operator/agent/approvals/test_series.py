@@ -44,6 +44,12 @@ def series_of(first: ApprovalRequest, *vary: str) -> JobSeries:
     return stored
 
 
+def test_a_series_with_seed_0_covers_a_job_without_a_seed_but_not_the_reverse() -> None:
+    public, secret = (request(replace(TERMS, seed=0, has_secret_seeds=flag)) for flag in (False, True))
+    assert series_of(public).differences(secret) == []
+    assert series_of(secret).differences(public) == ["seed"]
+
+
 def configured(**config: Any) -> JobTerms:
     return replace(TERMS, config={**TERMS.config, **config})
 
