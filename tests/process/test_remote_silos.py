@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 from commands import umbel
+from manifests import job_manifest, silo_entries
 from safetensors.numpy import load_file
 from umbel_cluster.ports import free_port
 
@@ -100,7 +101,7 @@ def test_two_machines_with_masks_and_restarts_give_the_simulations_model(machine
     job = first.folder / "job"
     gate = tmp_path / "gate"
     umbel("new", job)
-    append(job / "job.yaml", "  privacy: {secureAggregation: Everyone}\n")
+    append(job / "job.yaml", "  seed: 0\n  privacy: {secureAggregation: Everyone}\n")
     code = (job / "train.py").read_text().replace("    order =", GATE.format(gate=str(gate)))
     (job / "train.py").write_text(f"import os, time\n{code}")
     umbel("simulate", job, "--rounds=4", "--out", tmp_path / "expected")
@@ -191,6 +192,25 @@ def test_a_machine_that_does_not_fit_gets_one_message(machine, tmp_path: Path, t
     second.until_said("silo-3 of the run at")
     second.process.kill()
     first.stop()
+
+
+@pytest.mark.parametrize("consents", [False, True])
+def test_a_remote_silo_gives_exact_results_only_if_its_table_allows_them(machine, consents: bool) -> None:
+    first = machine("first")
+    second = machine("second")
+    analysis = {"results": "Exact", "columns": {"age": {}}, "steps": [{"describe": {}}]}
+    manifest = job_manifest("study", {"analysis": analysis, "silos": silo_entries("abc", "{silo}")})
+    (first.folder / "job.yaml").write_text(json.dumps(manifest))
+    (first.folder / "table.yaml").write_text("allowExactResults: true")
+    for each in (first, second):
+        (each.folder / "rows.csv").write_text("\n".join(["age", *map(str, range(20, 61))]))
+    options = "--data a=rows.csv --data b=rows.csv" + (" --table c=table.yaml" if consents else "")
+    first.start(f"run job.yaml --out run {options} --remote c --listen 127.0.0.1:{free_port()}")
+    first.until_said("waiting for c")
+    second.start(f"join {first.folder}/run/c.bundle --data rows.csv")
+    first.ends_with(0 if consents else 1)
+    assert (first.folder / "run/result.json").exists() == consents
+    assert consents or "allowExactResults" in first.said + second.said
 
 
 @pytest.mark.parametrize("prepares", [False, True])
