@@ -26,12 +26,15 @@ from umbel.client.storage.client_files import ClientFiles
 from umbel.core.task_batch import JoinedJob
 from umbel.runner.simulated import simulation_checkpoints
 from umbel.script.checkpoint import KeptObjects, LoopPosition
+from umbel.script.messages import ScriptTask
 from umbel.sdk.context import Dataset
+from umbel.sdk.seeding import new_secret
 from umbel.tensors.layout import Layout
 
 from .study import Study, outcomes
 
-ALONE: Any = SimpleNamespace(rank=0, ranks=1, gather=lambda value: [value])
+TASK = ScriptTask("train")
+ALONE: Any = SimpleNamespace(rank=0, ranks=1, task=TASK, gather=lambda value: [value])
 JOB = JoinedJob("uid", 0, {}, Layout.of({"w": np.zeros(1_000_000, np.float32)}), ranges={"loss": (0.0, np.inf)})
 
 
@@ -185,11 +188,20 @@ def test_what_kept_objects_share_they_share_after_a_restart(tmp_path: Path) -> N
     assert first.tolist() == [1, 1, 1]
 
 
+@pytest.mark.parametrize("was_secret", [False, True])
+def test_restored_generators_become_secret_unless_they_were(tmp_path: Path, was_secret: bool) -> None:
+    silo: Any = SimpleNamespace(**vars(ALONE) | {"task": ScriptTask("train", secret=new_secret())})
+    KeptObjects([]).saver(LoopPosition(0, 0), silo if was_secret else ALONE, tmp_path)()
+    following = random.random()
+    KeptObjects([]).restore(tmp_path, silo)
+    assert (random.random() == following) == was_secret
+
+
 def test_each_rank_gets_its_own_generators_back(tmp_path: Path) -> None:
     other = random.Random(5)
-    first: Any = SimpleNamespace(rank=0, gather=lambda own: [own, {"random": other.getstate()}])
+    first: Any = SimpleNamespace(rank=0, task=TASK, gather=lambda own: [own, {"random": other.getstate()}])
     KeptObjects([]).saver(LoopPosition(0, 0), first, tmp_path)()
-    KeptObjects([]).restore(tmp_path, SimpleNamespace(rank=1, ranks=2, device=1))  # type: ignore[arg-type]
+    KeptObjects([]).restore(tmp_path, SimpleNamespace(rank=1, ranks=2, device=1, task=TASK))  # type: ignore[arg-type]
     assert random.random() == other.random()
 
 

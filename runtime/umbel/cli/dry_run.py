@@ -17,7 +17,8 @@ from umbel.runner.planning.noise_plan import noise_plan
 from umbel.runner.tables import Tables
 
 DEFAULT = "default"
-UNSET = {  # what the job uses if a field is not set
+UNSET = {
+    "seed": "not set: 0, and a secret in each real silo",  # what the job uses if a field is not set
     "overSelection": "from the return rate",
     "weighting": "from the `forces` of the strategy's class, or else Examples",
     "partialUpdates": "from the `forces` of the strategy's class, or else AsIs",

@@ -193,7 +193,7 @@ class TestDryRun:
         result = invoke("run", str(folder / "job.yaml"), "--dry-run")
         assert result.exit_code == 0, result.output
         for part in (
-            "  seed: 0  # default",
+            "  # seed: not set: 0, and a secret in each real silo",
             "    quorum: 3\n",
             "    updates: 3  # default",
             "#   model: 2 tensors, 650 values, 2.6 kB",
