@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
+import psutil
 from commands import umbel
 from manifests import job_manifest, silo_entries
 from umbel_cluster import charts, rest, tools
@@ -49,6 +50,11 @@ class Operator:
     @property
     def runs(self) -> bool:
         return self._process is not None and self._process.poll() is None
+
+    def find_http_port(self) -> int:
+        assert self._process is not None
+        sockets = psutil.Process(self._process.pid).net_connections()
+        return next(int(socket.laddr.port) for socket in sockets if socket.status == psutil.CONN_LISTEN)
 
     def kill(self) -> None:
         if self._process is not None:

@@ -37,6 +37,7 @@ class HubWithAgents(Hub):
         self._servers = servers
         self._agents: dict[str, Agent] = {}
         self.image_for: Callable[[Object], str] = lambda app: IMAGE
+        self.operator: Operator | None = None
 
     @property
     def api(self) -> Api:
@@ -44,14 +45,20 @@ class HubWithAgents(Hub):
 
     @contextlib.contextmanager
     def agent(
-        self, silo: str, backend: Object, policy: Object = POLICY, user: OrdinaryUser | None = None, **environment: str
+        self,
+        silo: str,
+        backend: Object,
+        policy: Object = POLICY,
+        user: OrdinaryUser | None = None,
+        table: Object = OFFER,
+        **environment: str,
     ) -> Iterator[None]:
         datasets.write(self.data, [silo])
         (self.folder / silo).mkdir()
         access = self.folder / silo / "hub.kubeconfig"
         access.touch(0o600)
         access.write_text(umbel("silo", "add", silo, "--kubeconfig", self._api.kubeconfig))
-        site = {"silo": silo, "policy": policy, "datasets": {silo: {"path": str(self.data / silo), "table": OFFER}}}
+        site = {"silo": silo, "policy": policy, "datasets": {silo: {"path": str(self.data / silo), "table": table}}}
         agent = Agent(silo, self.folder / silo, site | backend, [f"--backend={name}" for name in backend], environment)
         if user is not None:
             self.folder.chmod(0o711)
@@ -160,6 +167,10 @@ class HubWithAgents(Hub):
     def server_metrics(self) -> str:
         return fetch(f"http://{self._server().admin_address}:9090/metrics")
 
+    def operator_metrics(self) -> str:
+        assert self.operator is not None
+        return fetch(f"http://127.0.0.1:{self.operator.find_http_port()}/metrics")
+
     def story(self) -> str:
         agent = self._agents[self.silos[-1]]
         logs = [*self.folder.glob(f"servers/{self.name}.log"), *agent.state_dir.glob(f"clients/{self.name}*/*.log")]
@@ -176,4 +187,6 @@ def hub_without_silos(tmp_path_factory: pytest.TempPathFactory) -> Iterator[HubW
         operator = Operator(api.kubeconfig_for("umbel-system", "umbel-operator"), folder)
         stack.callback(operator.kill)
         operator.start()
-        yield HubWithAgents(api, folder, stack.enter_context(running_servers(api, folder / "servers")))
+        hub = HubWithAgents(api, folder, stack.enter_context(running_servers(api, folder / "servers")))
+        hub.operator = operator
+        yield hub
