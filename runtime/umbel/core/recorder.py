@@ -151,7 +151,7 @@ class Recorder:
         record.set_metrics("train", self._releaser.release("train", record.round, self._training))
         # The number of examples is None if the round is below the privacy thresholds. Then these are withheld too.
         if record.examples is not None:
-            record.update_norm = result.update_norm
+            record.update_norm = self.gate.round_value(result.update_norm)
             record.update_error = self._rounding.released(floors_of(self._job))
         if record.examples is not None and not self._noised:  # these counts have no noise
             counts = {**result.departures, RESCALE_CAP: self._rescale_capped, SITE_WEIGHT: self._site_weighted}

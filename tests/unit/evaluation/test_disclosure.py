@@ -15,6 +15,7 @@ from umbel.report.validation.estimates import explain_gaps, list_silo_estimates
 from umbel.report.validation.methods import write_methods
 
 from .releasing import release
+from .studies import Study
 
 BY_SILO = {"bySilo": True}
 RANDOM = np.random.default_rng(0)
@@ -127,6 +128,12 @@ def test_the_note_names_a_small_silo_as_the_cause_of_rounding():
     assert "because a silo is omitted" in notes
     assert "a silo below spec.privacy.minExamples is always omitted" in notes
     assert "same patients" not in notes
+
+
+def test_the_norm_of_an_update_has_three_digits():
+    """Like a loss, it is a sum over patients whose digits could tell their outcomes."""
+    exact, published = (Study(total=1, privacy={"minExamples": count}).history[-1]["updateNorm"] for count in (1, 11))
+    assert published == float(f"{exact:.3g}") != exact
 
 
 def test_a_run_accepts_its_path_as_a_string(tmp_path):
