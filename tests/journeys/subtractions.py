@@ -65,10 +65,22 @@ def solve_loss(texts: Texts, logits: pd.Series, ill: pd.Series, unknown: pd.Seri
 
     The reader knows every score, and the outcomes of all other patients.
     """
-    triples = np.array(list(itertools.combinations(np.flatnonzero(unknown), 3)))
+    triples = _list_triples(unknown)
     known_sum = np.logaddexp(0, logits).sum() - (logits * ill)[~unknown].sum()
     losses = (known_sum - logits.to_numpy()[triples].sum(axis=1)) / len(logits)
     return {tuple(triples[index].tolist()) for index in _find_unique_fits(texts, losses)}
+
+
+def solve_first_step(texts: Texts, markers: pd.Series, ill: pd.Series, unknown: pd.Series) -> set[tuple[int, ...]]:
+    """Like `solve_loss`, for the norm of a logistic regression's first gradient step from zero, at a rate of 2."""
+    triples = _list_triples(unknown)
+    slopes = (markers * ill)[~unknown].sum() + markers.to_numpy()[triples].sum(axis=1) - markers.sum() / 2
+    norms = 2 * np.hypot(slopes, ill.sum() - len(ill) / 2) / len(ill)
+    return {tuple(triples[index].tolist()) for index in _find_unique_fits(texts, norms)}
+
+
+def _list_triples(unknown: pd.Series) -> np.ndarray:
+    return np.array(list(itertools.combinations(np.flatnonzero(unknown), 3)))
 
 
 def solve_mean_recall(texts: Texts, sizes: pd.Series, events: pd.Series, detected: int) -> set[tuple[int, ...]]:
@@ -88,7 +100,7 @@ def _find_unique_fits(texts: Texts, candidates: np.ndarray) -> Iterator[int]:
     order = np.argsort(candidates)
     ascending = candidates[order]
     for number in list_numbers(texts):
-        tolerance = max(0.5 * 10.0 ** int(number.as_tuple().exponent), 1e-13)
+        tolerance = max(0.5 * 10.0 ** int(number.as_tuple().exponent), 1e-11)  # the server sums in fixed point
         start, stop = np.searchsorted(ascending, [float(number) - tolerance, float(number) + tolerance])
         if stop - start == 1:
             yield int(order[start])

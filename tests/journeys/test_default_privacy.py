@@ -79,6 +79,11 @@ def test_the_digits_of_a_loss_do_not_tell_who_is_ill(jobs: Jobs, job: str) -> No
     assert (tuple(np.flatnonzero(ILL & IN_SMALL)) in found) == jobs.is_exempt
 
 
+def test_the_digits_of_an_updates_norm_do_not_tell_who_is_ill(jobs: Jobs) -> None:
+    found = subtractions.solve_first_step(jobs.training.texts, PATIENTS.marker, ILL, unknown=IN_SMALL)
+    assert (tuple(np.flatnonzero(ILL & IN_SMALL)) in found) == jobs.is_exempt
+
+
 @pytest.mark.parametrize("job", ["training", "validation"])
 def test_a_mean_of_recalls_does_not_give_each_hospitals_detected_cases(jobs: Jobs, job: str) -> None:
     published, logits = jobs.model_of(job)
