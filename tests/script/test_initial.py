@@ -65,6 +65,26 @@ def test_without_the_file_the_server_names_the_command(study: Study) -> None:
         study.run("train.py", "{data}", "1")
 
 
+@pytest.mark.parametrize(
+    ("line", "remedy"),
+    [
+        ("import a_missing_package", "a_missing_package.*add it to requirements.txt"),
+        pytest.param(
+            "import transformers; transformers.AutoConfig.from_pretrained('nobody/base')",
+            "build the image with `umbel build`",
+            marks=pytest.mark.frameworks,
+        ),
+    ],
+)
+def test_what_an_image_lacks_has_its_own_remedy(line: str, remedy: str, tmp_path: Path, monkeypatch) -> None:
+    study = Study(tmp_path, [0])
+    monkeypatch.setenv("HF_HUB_OFFLINE", "1")
+    (study.folder / "train.py").write_text(line)
+    with pytest.raises(umbel.UmbelError, match=remedy) as refusal:
+        study.run("train.py", "{data}")
+    assert "umbel initial" not in str(refusal.value)
+
+
 def test_with_the_file_the_server_never_runs_the_script(study: Study) -> None:
     run = study.run("train.py", "{data}", "1", model=FROM_FILE)
     assert run.model["w"].tolist() == [4 + 2]  # the sample has four rows

@@ -43,6 +43,7 @@ NO_GPU = (
     "check spec.app.args, with which the server runs the script up to its loop. A hub's server does so with no GPU and "
     "no data but spec.app.sample; if it needs more, write its initial model with `umbel initial`"
 )
+NOT_CACHED = "couldn't find them in the cached files"  # transformers' words for a model that it cannot download
 INITIAL_SECONDS = 600
 SPOOL_CHECK_BYTES = 640 * MIB  # torch with transformers takes about 450 MiB
 
@@ -136,7 +137,7 @@ async def initial_model(
             app_model = await from_app(job, paths, temporary)
         except InitialModelError as error:
             if job.spec.app.script and not isinstance(error, UnfitClient | ScriptRefused):
-                raise InitialModelError(f"{error}; {NO_GPU}") from None
+                raise InitialModelError(f"{error}; {_choose_script_remedy(str(error))}") from None
             raise
         assert app_model is not None, "it is not optional"
         return app_model
@@ -369,6 +370,15 @@ def _scratch_in(folder: Path | None) -> tempfile.TemporaryDirectory[str]:
     return tempfile.TemporaryDirectory(
         prefix="umbel-initial-", dir=folder and folder.resolve(), ignore_cleanup_errors=True
     )
+
+
+def _choose_script_remedy(fault: str) -> str:
+    """Says what to do about a script that has not reached its loop at the server."""
+    if "raised ModuleNotFoundError" in fault:
+        return "install the package, and add it to requirements.txt for the job's image"
+    if NOT_CACHED in fault:
+        return "a hub's pods download nothing, so build the image with `umbel build`, which puts the model into it"
+    return NO_GPU
 
 
 async def from_app(
