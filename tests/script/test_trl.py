@@ -69,26 +69,27 @@ def test_the_template_publishes_the_perplexity_of_all_tokens(tmp_path: Path) -> 
 
 @pytest.mark.parametrize("features", ["qlora bf16", "dpo"])
 def test_secure_aggregation_a_restart_and_the_export(features: str, tmp_path: Path) -> None:
-    study = Study(tmp_path, [1, 2])
+    study = Study(tmp_path, [1, 2, 3])
     base = write_base(tmp_path / "base")
     for folder, count, words in zip(
-        [*study.data.values(), study.folder / "sample"], (15, 25, 5), (1, 20, 1), strict=True
+        [*study.data.values(), study.folder / "sample"], (15, 25, 10, 5), (1, 20, 5, 1), strict=True
     ):
         write_rows(folder / "rows.jsonl", count, words)
     study.mark("silo-2", "dies")
-    privacy = {**SMALL, "minCohort": 2, "secureAggregation": "Everyone"}
+    privacy = {"minExamples": 1, "secureAggregation": "Everyone"}
     metrics = [] if features == "dpo" else ["perplexity"]
     run = study.run("with_trl_recipes.py", "{data}", str(base), *features.split(), privacy=privacy, metrics=metrics)
-    assert (run.outcome, len(run.history)) == ("Complete", 3)
+    rounds = [row for row in run.history if row["committed"]]
+    assert (run.outcome, len(rounds)) == ("Complete", 3)
     assert not (study.data["silo-2"] / "dies").exists()
-    assert run.history[-1]["loss"] < run.history[0]["loss"]
+    assert rounds[-1]["loss"] < rounds[0]["loss"]
 
     run.export(tmp_path / "adapter")
     rows = read_held_out(folder / "rows.jsonl" for folder in study.data.values())
     imports = f"sys.path.append({str(Path(__file__).parents[1])!r}); from language_models import measure_answers"
     if features != "dpo":
         losses = evaluate_without_umbel(tmp_path / "adapter", f"measure_answers(model, tokenizer, {rows})", imports)
-        assert math.exp(np.mean(losses)) == pytest.approx(run.history[-1]["perplexity"], rel=0.02)  # of bfloat16
+        assert math.exp(np.mean(losses)) == pytest.approx(rounds[-1]["perplexity"], rel=0.02)  # of bfloat16
         return
     exported = load_file(tmp_path / "adapter/adapter_model.safetensors")
     assert_equal(exported, {name.replace(".default", ""): array for name, array in run.model.items()})
