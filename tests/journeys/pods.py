@@ -28,7 +28,8 @@ from umbel.job import load
 from .cache_keys import image_key
 from .hub_place import Hub
 from .place import CODE, result_in
-from .table import SCRIPTS, Object
+from .private import PACKAGES
+from .table import PRIVATE_SCRIPT, SCRIPTS, Object
 
 AGENT = "umbel-silo-agent"
 AGENT_PODS = "app.kubernetes.io/name=umbel-agent"
@@ -136,6 +137,8 @@ class HubWithPods(Hub):
             (job / "job.yaml").write_text(yaml.safe_dump(manifest))
             if app.get("script") == SCRIPTS["trainer"]:  # the one journey that installs a framework as a user would
                 (job / "requirements.txt").write_text("keras\njax\n")
+            elif app.get("script") == PRIVATE_SCRIPT:
+                (job / "requirements.txt").write_text("\n".join(PACKAGES))
             self._images[key] = self.build(job)
         app["image"] = self._images[key]
 

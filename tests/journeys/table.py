@@ -149,6 +149,7 @@ IMPOSSIBLE = {
 ROUNDS = 3
 SILOS = ("east", "north", "south", "west")
 SCRIPTS = {"script": "with_rounds.py", "trainer": "with_trainer.py"}
+PRIVATE_SCRIPT = "with_private_trainer.py"  # its journey is in `private.py`
 ANALYSIS = {"results": "Rounded", "columns": {"x": {}, "z": {}}, "steps": [{"glm": {"formula": "z ~ x"}}]}
 IMAGE = "registry.example.org/journeys@sha256:" + "0" * 64
 POLICY = {
@@ -161,6 +162,7 @@ POLICY = {
         *(f"{script} {{data}} ? 0.?" for script in SCRIPTS.values()),
         "with_trainer.py {data} ? 0.? frozen",
         "with_lora.py {data} *",
+        f"{PRIVATE_SCRIPT} {{data}}",
         "validation.py {data}",
     ],
     "privacy": {"allowResultsBySilo": True, "minCohort": 1, "minExamples": 1},

@@ -20,11 +20,11 @@ from umbel_cluster import images
 from umbel_slurm import site as slurm
 from umbel_slurm.processes import PATH
 
-from . import datasets, evaluation, handover
+from . import datasets, evaluation, handover, private
 from .hub_with_agents import CENTER, SERVER_ROOM, HubWithAgents, hub_without_silos
 from .pausing import travel_with_pauses
 from .place import CODE
-from .table import IMAGE, SCRIPTS, SILOS, Journey, Object, through
+from .table import IMAGE, PRIVATE_SCRIPT, SCRIPTS, SILOS, Journey, Object, through
 from .travel import travel
 
 pytestmark = [pytest.mark.api, pytest.mark.process]
@@ -62,14 +62,14 @@ def server_room(federation: HubWithAgents, tmp_path_factory: pytest.TempPathFact
             if kind == "analysis":
                 image = registry.push(images.analysis(), kind)
             else:
-                image = registry.push_code(CODE, f"journeys-{kind}", *(("keras", "jax") if kind == "trainer" else ()))
+                packages = {"trainer": ("keras", "jax"), "private": private.PACKAGES}.get(kind, ())
+                image = registry.push_code(CODE, f"journeys-{kind}", *packages)
             subprocess.run([*user.prefix, podman, "pull", "--quiet", image], capture_output=True, check=True)
             return image
 
         def image_for(app: Object) -> str:
-            return pulled_image(
-                "trainer" if app.get("script") == SCRIPTS["trainer"] else "numpy" if app else "analysis"
-            )
+            kinds = {SCRIPTS["trainer"]: "trainer", PRIVATE_SCRIPT: "private"}
+            return pulled_image(kinds.get(app.get("script", ""), "numpy" if app else "analysis"))
 
         federation.image_for = image_for
         federation.await_silos()
@@ -205,6 +205,14 @@ def test_an_evaluation_job(code: str, place: str, request: pytest.FixtureRequest
     screen = hub.as_author("status", hub.name)
     assert "Complete: the evaluation is done" in screen
     assert "auc 0." in screen
+
+
+@pytest.mark.frameworks
+@pytest.mark.timeout(1800)  # it waits for its image
+@pytest.mark.parametrize("place", ["", "server_room", pytest.param("center", marks=pytest.mark.slurm)])
+def test_a_trainer_with_differential_privacy(place: str, request: pytest.FixtureRequest, hub: HubWithAgents) -> None:
+    hub.silos = (*SILOS[:-1], request.getfixturevalue(place)) if place else SILOS
+    private.travel(hub)
 
 
 @pytest.mark.slurm

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 from process.harness import processes
 
-from . import datasets, evaluation
+from . import datasets, evaluation, private
 from .local import LocalRun, Simulation
 from .table import REFUSED, ROUNDS, SILOS, Journey, through
 from .travel import travel
@@ -28,6 +28,13 @@ def test_in_a_simulation(journey: Journey, tmp_path: Path) -> None:
 def test_under_umbel_run(journey: Journey, tmp_path: Path) -> None:
     with processes() as started:
         travel(journey, LocalRun(started, tmp_path), tmp_path)
+
+
+@pytest.mark.frameworks
+@pytest.mark.parametrize("name", PLACES)
+def test_a_trainer_with_differential_privacy(name: str, tmp_path: Path) -> None:
+    with processes() as started:
+        private.travel(PLACES[name](started, tmp_path, SILOS[-2:]), kills=name == "run")
 
 
 @pytest.mark.parametrize(("name", "job"), [pair for pair in REFUSED if pair[0] in PLACES])

@@ -18,7 +18,7 @@ from commands import umbel
 from umbel_slurm import site as slurm
 from umbel_slurm.processes import PATH
 
-from . import datasets, evaluation, handover
+from . import datasets, evaluation, handover, private
 from .cohort import run_study
 from .cohort_in_pods import add_image, check_by_helm, hospital_in_pods
 from .hub_place import person
@@ -87,6 +87,11 @@ def test_an_evaluation_is_submitted_to_a_silo_that_requires_masks(hub: HubWithPo
     where = ("-o", tmp_path / "model", "--kubeconfig", hub.node.kubeconfig)
     assert "without a model file" in umbel("model", "get", hub.name, *where, fails=True)
     assert not (tmp_path / "model").exists()
+
+
+@pytest.mark.usefixtures("four_silos")
+def test_a_trainer_with_differential_privacy(hub: HubWithPods) -> None:
+    private.travel(hub)
 
 
 @pytest.mark.usefixtures("four_silos")

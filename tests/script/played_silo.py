@@ -41,6 +41,7 @@ class PlayedSilo:
     ranks = 1
     rank = 0
     reads_sample = False
+    privacy = None
 
     def __init__(
         self,

@@ -47,6 +47,7 @@ class ListedTasks:
     ranks = 1
     rank = 0
     reads_sample = False
+    privacy = None
 
     def __init__(self, folder: Path, tasks: list[ScriptTask], resumed: Checkpoint | None = None) -> None:
         self.task = ScriptTask("initial")

@@ -172,6 +172,7 @@ def test_the_sample_need_not_fit_the_interval(study: Study, features: str) -> No
 
     class Server(PlayedSilo):
         reads_sample = True
+        privacy = None
 
         def answer(self, answer: Any, tensors: Iterable[tuple[str, Any]] = (), save: Any = None) -> None:
             super().answer(answer, tensors)

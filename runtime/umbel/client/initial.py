@@ -38,6 +38,7 @@ from umbel.errors import UmbelError, described, place_of
 from umbel.frameworks.common.adapter import Adapter
 from umbel.manifest import strategies
 from umbel.manifest.traits import Trait
+from umbel.privacy.dp_sgd import DpSgd
 from umbel.sdk.api import Buffer, Client, Frozen, ScriptFailed, Tensors, Unsuitable, Unsupported
 from umbel.sdk.arrays import as_array
 from umbel.sdk.call import Call
@@ -169,6 +170,12 @@ def converted(app: Client, files: Sequence[Path]) -> tuple[dict[str, Array] | No
         ) from None
 
 
+def expect_noise(app: ScriptClient, training: Mapping[str, Any]) -> None:
+    """Lets a script check on the sample that its trainer suits DP-SGD, if the job has it. Call it before `make`."""
+    if "noisy_metrics" in training:
+        app.dp_sgd = DpSgd(clip=1.0, limits=(), metrics=training["noisy_metrics"])  # it trains nothing there
+
+
 def check_job(
     app: Client, training: Mapping[str, Any], seed: int, config: Mapping[str, Any], local: Sequence[str], *, made: bool
 ) -> None:
@@ -190,6 +197,7 @@ def check_job(
         return
     name = fields["strategy"]
     zeros = fields.pop("zeros", None)
+    fields.pop("noisy_metrics", None)
     evaluates_initial = fields.pop("evaluates_initial", False)
     pulls = strategies.has(name, Trait.PERSONAL_MODEL) and fields["strategy_parameters"].get("lambda")
     additions = GradientAdditions(
@@ -312,6 +320,8 @@ def main(arguments: list[str] | None = None) -> int:
         watched = contextlib.nullcontext() if ScriptCommand.of(given.client) else shared_imports.watched(given.path)
         with prepared(UserProcess(StartedBy.SERVER, (own_folder, ""))), watched:
             app = load(given.client, given.path)
+        if given.training and isinstance(app, ScriptClient):
+            expect_noise(app, given.training)
         check = partial(
             check_job, app, training=given.training, seed=given.seed, config=given.config, local=given.local_parameters
         )

@@ -162,7 +162,8 @@ def attach(
 
         # The process began with a run for the script's own loop. One for a trainer takes over its connection.
         silo = _run.hand_over()
-        _run = trainers.TrainerRun(
+        kind = trainers.PrivateRun if silo.privacy else trainers.TrainerRun
+        _run = kind(
             silo, is_test_silo=_role == "Evaluate", examples=examples, held_out=held_out, steps=steps, keep=keep
         )
         _run.send_frozen = send_frozen

@@ -35,6 +35,8 @@ from umbel.sdk.seeding import mix_secret
 KEPT = "kept"  # a pickle of the position, the generators, and the objects' states without their tensors
 TENSORS = "kept-tensors"  # the bytes of those tensors; see `tensor_pickles`
 DIGEST = ".xxh3"  # ends the name of a file with the digest of another, which the silo then need not read
+DIGESTS = "digests.json"  # the silo adds this file and the next
+SUCCESSOR = "successor.json"
 KINDS = "a dict, a list, an array, a random generator, or an object with `state_dict` and `load_state_dict`"
 
 

@@ -24,6 +24,7 @@ from umbel.script.messages import (
     ScriptTask,
     Trained,
 )
+from umbel.script.privacy import ScriptPrivacy
 from umbel.sdk.reported_metrics import Remark
 
 T = TypeVar("T")
@@ -49,6 +50,7 @@ class ClientLink:
     rank = 0
     device = 0  # the number of this rank's GPU
     reads_sample = False  # the script runs only for the job's initial model, and will not train
+    privacy: ScriptPrivacy | None = None  # set if the job has differential privacy
 
     def __init__(self, connection: ScriptConnection) -> None:
         self.task = ScriptTask("initial")

@@ -140,6 +140,7 @@ class LoopReached(NamedTuple):
         settings: The model's settings, as JSON.
         imported: The files of the modules that the script has imported so far.
         rounds: Those of the loop. 0 if it has an end, but only the data tells after how many. None if it may have none.
+        noise: A line about its DP-SGD, if the job has differential privacy.
     """
 
     examples: int
@@ -151,6 +152,7 @@ class LoopReached(NamedTuple):
     imported: Sequence[str] = ()
     reported: Validated | None = None  # by a script that has no loop and calls only `report`
     rounds: int | None = 0
+    noise: str = ""
 
 
 class TopReached(NamedTuple):
@@ -178,6 +180,7 @@ class Trained(NamedTuple):
         best_round: Set only in a closing update, as are ``by_trainer`` and ``restored_round``. See
             `umbel.rounds.scripts`.
         counts_steps: Whether Umbel sees the single steps, so that a restart can skip them.
+        noise_multiplier: See `DpSgd`. It is infinite for weights that no row was read for.
     """
 
     metrics: Mapping[str, float]
@@ -193,6 +196,7 @@ class Trained(NamedTuple):
     restored_round: int = 0
     unasked: bool = False  # the script has not asked for the closing round
     counts_steps: bool = False
+    noise_multiplier: float | None = None
 
 
 class Validated(NamedTuple):

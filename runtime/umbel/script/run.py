@@ -129,6 +129,7 @@ class ScriptRun(ABC):
     """
 
     is_test_silo = False  # the silo has the role Evaluate
+    is_private = False  # it trains and evaluates under differential privacy
     _model: ScriptModel  # once it has started
 
     def __init__(self, client: ClientLink) -> None:
@@ -201,6 +202,7 @@ class ScriptRun(ABC):
                 imported=imported,
                 reported=reported,
                 rounds=self.planned_rounds,
+                noise=self._describe_noise(),
             )
         )
         if client.task.use_model:
@@ -213,6 +215,12 @@ class ScriptRun(ABC):
         mix_secret(client.task.secret)
         if client.task.kind != "finish" and 0 < client.task.rounds < (self.planned_rounds or 0):
             client.remark("low cap", LOW_CAP.format(self.planned_rounds, client.task.rounds))
+
+    def _describe_noise(self) -> str:
+        """Returns `LoopReached.noise`. Raises WrongResult if the job needs noise that this run cannot add."""
+        if self._client.privacy:
+            raise WrongResult(failure_codes.PRIVATE_SCRIPT_KIND, "it calls `rounds` or only `report`")
+        return ""
 
     @contextlib.contextmanager
     def _in_loop(self) -> Iterator[None]:

@@ -27,6 +27,7 @@ from umbel.job import FederatedJob
 from umbel.manifest import strategies
 from umbel.manifest.fields.rounds import LOSS
 from umbel.manifest.traits import Trait
+from umbel.privacy import counts
 from umbel.sdk.data_names import NO_NAMES, DataNames, listed, names_in, names_of_file
 from umbel.sdk.plain_numbers import list_pooled_only
 from umbel.server import initial_process
@@ -438,7 +439,10 @@ def training_of(job: FederatedJob, file: LoadedModel | None = None) -> dict[str,
     name = job.spec.strategy.name
     parameters = strategies.complete(name, job.spec.strategy.parameters) if name in strategies.STRATEGIES else {}
     zeros = file and [tensor for tensor, array in file.arrays.items() if not (array.flat[:1].any() or array.any())]
+    is_private_script = job.spec.app.script and job.spec.privacy.differential_privacy
+    ranges = {metric.name: metric.range for metric in job.spec.metrics}
     return {
+        **({"noisy_metrics": counts.counted(ranges)} if is_private_script else {}),
         "strategy": name,
         "strategy_parameters": parameters,
         "rounds": job.spec.rounds.total,

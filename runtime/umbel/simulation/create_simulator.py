@@ -54,6 +54,8 @@ def create_simulator(
     spec = plan.job.spec
     if spec.app.script:
         scripted_silos.refuse_settings(plan, spread=machines.workers > 1 or bool(machines.dask))
+    if isinstance(app, ScriptClient) and not plan.baseline:
+        initial.expect_noise(app, initial_model.training_of(plan.job))
     local = spec.model.local_parameters
     if spec.model.initial.from_ == "Checkpoint":
         loaded_model, own = _from_checkpoint(app, plan, complain)
@@ -103,7 +105,7 @@ def create_simulator(
     server = aggregation_of(plan.job).model(layout, model, simulated=True)
     store = ClientStore(plan, private, folder, own_private)
     job = _with_server_settings(job, plan, server)
-    if job.noise is not None:
+    if job.noise is not None and not isinstance(app, ScriptClient):  # a script checks itself when it starts
         _check_dp_sgd(app, plan, job)
     if server.noise is not None:
         complain(NOT_PRIVATE)

@@ -16,6 +16,7 @@ from umbel.client.environment.user_process import StartedBy
 from umbel.client.scripts.client import ScriptClient
 from umbel.common.contracts import job_states
 from umbel.core.caller import describe_remark
+from umbel.core.example_dp import make_dp_sgd_settings
 from umbel.core.task_batch import FailedCall, JoinedJob, Measurement, TaskBatch
 from umbel.sdk.api import Done, DoneAfterLateReport, FailedAfterLoop, ScriptFailed, Unsupported
 from umbel.sdk.call import Call
@@ -34,6 +35,7 @@ class ScriptedSilos(OneByOne):
         app.started_by = StartedBy.SIMULATION
         app.simulated_silos = [silo.name for silo in plan.job.spec.silos]
         app.keeps_best = plan.job.spec.model.keep is not None
+        app.dp_sgd = job.noise and make_dp_sgd_settings(job.noise, job.ranges)
         has_masks = plan.job.spec.privacy.secure_aggregation is not None and not plan.baseline
         super().__init__(app, plan, replace(job, has_masks=has_masks))
         self._own: dict[str, Mapping[str, float]] = {}  # the last value of each metric, by silo

@@ -51,7 +51,15 @@ def test_a_script_is_not_looked_for_in_pythons_own_library() -> None:
             {"spec__app": APP | {"config": {"rate": 1}}},
             "spec.app.config.rate: is not used in any argument of the script",
         ),
-        ({"spec__privacy": {"differentialPrivacy": NOISE}}, "make a client with `federate`"),
+        ({"spec__privacy": {"differentialPrivacy": NOISE | {"unit": "Member"}}}, "make a client with `federate`"),
+        ({"spec__privacy": {"differentialPrivacy": NOISE | {"unit": "Person"}}}, "federate_loss(…, persons=…)"),
+        (
+            {
+                "spec__privacy": {"differentialPrivacy": NOISE | {"unit": "Example"}},
+                "spec__model": {"localParameters": ["head.*"]},
+            },
+            "remove spec.model.localParameters",
+        ),
         ({"spec__strategy": {"name": "APFL"}}, "make a client with `federate`"),
     ],
 )

@@ -928,9 +928,22 @@ spec:
             - rule: '!(has(self.app.script) && (has(self.app.program) && (!has(self.analysis))))'
               message: it is incompatible with spec.app.script, which trains a model; remove one of them
               fieldPath: .app.program
-            - rule: '!(has(self.app.script) && (has(self.privacy.differentialPrivacy)))'
-              message: privacy.differentialPrivacy is incompatible with spec.app.script, whose steps Umbel
-                cannot bound; make a client with `federate`, and name it in spec.app.client
+            - rule: >-
+                !(has(self.app.script) && (has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
+                == 'Person'))
+              message: Person is incompatible with spec.app.script, whose trainer knows no persons; use
+                Example, or make a client with `umbel.torch.federate_loss(…, persons=…)`
+              fieldPath: .privacy.differentialPrivacy.unit
+            - rule: >-
+                !(has(self.app.script) && (has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
+                == 'Member'))
+              message: Member is incompatible with spec.app.script, which supports only Example; use Example
+                with a Hugging Face Trainer, or make a client with `federate`, and name it in spec.app.client
+              fieldPath: .privacy.differentialPrivacy.unit
+            - rule: '!(has(self.app.script) && (has(self.privacy.differentialPrivacy) && (has(self.model.localParameters)
+                && size(self.model.localParameters) > 0)))'
+              message: differential privacy with spec.model.localParameters is incompatible with spec.app.script,
+                whose trainer would get them from this silo's rows without noise; remove spec.model.localParameters
               fieldPath: .privacy.differentialPrivacy
             - rule: '!(has(self.app.script) && (has(self.pool)))'
               message: pool is incompatible with spec.app.script, which has to train in every round; make

@@ -72,6 +72,7 @@ def main() -> int:
                 silo = RankLink(connection, start.place)
             silo.checkpoints = start.checkpoints
             silo.resumed = start.resumed
+            silo.privacy = start.privacy
             silo.reads_sample = process.started_by is StartedBy.SERVER
             silo.shared = _mapped(start.shared) if start.shared else {}
             silo.at_loop = before_loop.close

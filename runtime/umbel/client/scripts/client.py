@@ -30,8 +30,10 @@ from umbel.common.contracts.failure_codes import UNKNOWN_LOOP_LENGTH
 from umbel.common.contracts.script_command import DATA, ScriptCommand
 from umbel.common.contracts.script_length import UNCAPPED
 from umbel.core.caller import NARROWED
+from umbel.frameworks.common import dp_sgd_refusals
 from umbel.manifest import strategies
 from umbel.manifest.traits import Trait
+from umbel.privacy.dp_sgd import DpSgd
 from umbel.script.checkpoint import new_folder, writing
 from umbel.script.errors import TRAIN_FROZEN
 from umbel.script.messages import (
@@ -47,6 +49,7 @@ from umbel.script.messages import (
     Trained,
     Validated,
 )
+from umbel.script.privacy import ScriptPrivacy
 from umbel.script.weights import digest_of
 from umbel.sdk.api import (
     Buffer,
@@ -99,6 +102,7 @@ class ScriptClient(Client):
     shared: SharedModel | None = None  # where a real silo has the parameters of each call
     restarts = False  # for a trial: the script is started again after each training, and at the top of each round
     only_tests = False  # for a comparison: it validates trained models, and ignores the checkpoints in their states
+    dp_sgd: DpSgd | None = None  # if the job has differential privacy; a script has to know that at its start
     keeps_best = False  # the job has spec.model.keep
     stored: Collection[str] = ()  # the tensors of a stopped simulation's model, which travel even if they are frozen
     reported: Validated | None = None  # on the sample, by a script that calls only `report`
@@ -244,6 +248,13 @@ class ScriptClient(Client):
             self._remark_on_sent_frozen(started, ctx)
         return started.examples
 
+    def check_dp_sgd(self, ctx: Context) -> str:
+        """Returns a line about the noise. The script checks its trainer before it reaches its loop."""
+        assert self.dp_sgd is not None
+        if self.dp_sgd.declared_loss:
+            raise dp_sgd_refusals.refusal(dp_sgd_refusals.OWN_LOOP)
+        return (self._started or self._ensure_process(ctx).started).noise
+
     def fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
         additions = call_of(ctx).gradient_additions
         counter = call_of(ctx).counter
@@ -261,6 +272,8 @@ class ScriptClient(Client):
             done = DoneAfterLateReport if trained.late_report else Done
             raise done("the script has ended", cut_short=trained.cut_short)
         assert isinstance(trained, Trained), "a training has no other answer"
+        if (dp_sgd := call_of(ctx).dp_sgd) is not None:
+            dp_sgd.noise_multiplier = trained.noise_multiplier
         additions.used = True
         additions.corrected = set(trained.corrected)
         if trained.done or trained.paused:
@@ -315,6 +328,7 @@ class ScriptClient(Client):
 
     def _ask(self, task: ScriptTask, parameters: dict[str, Any], ctx: Context) -> Answer:
         """Passes a task to the script. After any failure its process is closed, so that the next task resumes."""
+        assert self.dp_sgd or not call_of(ctx).dp_sgd, "the script would send its own numbers"
         if self._final_error:
             raise self._final_error.with_traceback(None)
         state_dir = ctx.state_dir if self.started_by is StartedBy.SILO else None
@@ -496,6 +510,7 @@ class ScriptClient(Client):
             checkpoints=self._checkpoint_folder(ctx),
             resumed=saved,
             shared=self.shared if folder else None,
+            privacy=self.dp_sgd and ScriptPrivacy(self.dp_sgd, ctx.silo, ctx.seed),
         )
         return ScriptProcess(start, folder)
 

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from umbel.client.environment.user_process import UserProcess
 from umbel.script.messages import Checkpoint, RankPlace
+from umbel.script.privacy import ScriptPrivacy
 from umbel.sdk.data_names import DataNames
 from umbel.tensors.layout import Layout
 
@@ -41,3 +42,4 @@ class ScriptStart(NamedTuple):
     checkpoints: Path
     resumed: Checkpoint | None
     shared: SharedModel | None
+    privacy: ScriptPrivacy | None = None

@@ -29,12 +29,10 @@ import xxhash
 from umbel.client.storage.tensor_files import DamagedState
 from umbel.common import files
 from umbel.common.contracts.client_pause import PAUSE_VARIABLE
-from umbel.script.checkpoint import DIGEST, KEPT
+from umbel.script.checkpoint import DIGEST, DIGESTS, KEPT, SUCCESSOR
 from umbel.script.messages import Checkpoint
 
 FOLDER = "script-checkpoints"  # in the state directory
-DIGESTS = "digests.json"
-SUCCESSOR = "successor.json"
 REPEATS_EPOCH = "script-repeats-epoch"  # an empty file in the state directory
 FINAL_ERROR = "script-final-error.json"  # in the state directory: the job's uid, and the text
 # The names in ctx.state.

@@ -25,6 +25,7 @@ from umbel.client.usercode.tensor_check import check_tensors
 from umbel.common.contracts.failure_report import POLICY
 from umbel.common.contracts.script_command import ScriptCommand
 from umbel.common.processes.child import ChildMessage
+from umbel.core.example_dp import make_dp_sgd_settings
 from umbel.core.silo_state import RESIDUAL, State, from_bytes, to_bytes, with_part
 from umbel.core.task_batch import JoinedJob
 from umbel.frameworks.torch.parallel.led_client import LedClient
@@ -83,6 +84,7 @@ class TrainingRequests:
         files = None if self._place.rank else ClientFiles(self._info.state, job.uid)
         buffers = self._shared.buffers(job)
         if isinstance(self._app, ScriptClient):
+            self._app.dp_sgd = job.noise and make_dp_sgd_settings(job.noise, job.ranges)
             self._app.shared = SharedModel(self._shared.working, job.model)
             if self._place.rank and not job.whole_replies:  # it makes no update, and gets the model with every task
                 buffers = buffers._replace(working=buffers.broadcast)

@@ -222,6 +222,11 @@ PRIVATE_STREAM: Final = _define(
     "DP-SGD draws and counts single rows, which a streamed dataset does not allow",
     "load the dataset with streaming=False",
 )
+PRIVATE_SEVERAL_DATASETS: Final = _define(
+    "PrivateSeveralDatasets",
+    "differential privacy counts the rows of one held-out dataset, but eval_dataset is a dict",
+    "concatenate its datasets",
+)
 PRIVATE_OWN_METHOD: Final = _define(
     "PrivateOwnMethod",
     "the trainer has its own training_step, loader or sampler, which DP-SGD has to replace",

@@ -14,7 +14,7 @@ from pydantic.alias_generators import to_snake
 from umbel.common.contracts.script_command import DATA, STAND_IN, ScriptCommand
 from umbel.manifest import strategies
 from umbel.manifest.checks.compatibility import ONLY_EVALUATES, QUORUM_SILOS, Setting, equals
-from umbel.manifest.checks.privacy_conflicts import Exclusion
+from umbel.manifest.checks.privacy_conflicts import Exclusion, privacy_unit
 from umbel.manifest.errors import Fault, kind
 from umbel.manifest.fields.config import SCALARS
 from umbel.manifest.fields.job import Spec
@@ -42,7 +42,28 @@ _TABLE: tuple[tuple[str, Setting, str, str], ...] = (
         *_if("app.program", "it", lambda s: bool(s.app.program and not s.analysis), "!has(self.analysis)"),
         *_ALONE,
     ),
-    ("privacy.differentialPrivacy", _given("privacy.differentialPrivacy"), "whose steps Umbel cannot bound", FEDERATE),
+    (
+        "privacy.differentialPrivacy.unit",
+        privacy_unit("Person"),
+        "whose trainer knows no persons",
+        "use Example, or make a client with `umbel.torch.federate_loss(…, persons=…)`",
+    ),
+    (
+        "privacy.differentialPrivacy.unit",
+        privacy_unit("Member"),
+        "which supports only Example",
+        f"use Example with a Hugging Face Trainer, or {FEDERATE}",
+    ),
+    (
+        *_if(
+            "privacy.differentialPrivacy",
+            "differential privacy with spec.model.localParameters",
+            lambda spec: bool(spec.privacy.differential_privacy and spec.model.local_parameters),
+            "has(self.model.localParameters) && size(self.model.localParameters) > 0",
+        ),
+        "whose trainer would get them from this silo's rows without noise",
+        "remove spec.model.localParameters",
+    ),
     ("pool", _given("pool"), IN_STEP, FEDERATE),
     ("siloSelector", _given("siloSelector"), IN_STEP, "list the silos in spec.silos"),
     ("rounds.mode", equals("rounds.mode", "Buffered"), IN_STEP, f"use Synchronous, or {FEDERATE}"),

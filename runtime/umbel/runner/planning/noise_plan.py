@@ -9,7 +9,9 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from umbel.aggregation.member_dp import deviation
+from umbel.client.environment.user_process import StartedBy
 from umbel.client.loader import LoadError, imports_from, load
+from umbel.client.scripts.client import ScriptClient
 from umbel.core import example_dp
 from umbel.errors import CliError, described
 from umbel.job import FederatedJob
@@ -80,7 +82,9 @@ def _in_silos(
             dataset = Dataset(silo.dataset, data.get(silo.dataset), (tables or {}).get(silo.dataset))
             context = Context(silo.name, dataset, settings.of(silo.name), job.spec.seed)
             try:
-                app = load(job.spec.app.client, [str(folder)])
+                app = load(job.spec.app.reference, [str(folder)])
+                if isinstance(app, ScriptClient):
+                    _start_script(app, job, noise, context)
                 summary = example_dp.check(app, noise, context)
                 with contextlib.suppress(Exception):  # a job that only evaluates has not needed its data so far
                     sizes[silo.name] = int(app.num_examples(context))
@@ -93,6 +97,17 @@ def _in_silos(
             lines.append(f"  {silo.name}: {summary}")
     yield from lines
     yield from _high_delta(noise.terms.delta, noise.terms.unit, sizes)
+
+
+def _start_script(app: ScriptClient, job: FederatedJob, noise: Noise, context: Context) -> None:
+    """Runs the script up to its training, where it reports its noise and its number of examples."""
+    command = job.spec.app.command
+    if command and command.reads_data and context.dataset.path is None:
+        raise FileNotFoundError(context.dataset.name)
+    app.started_by = StartedBy.SIMULATION
+    app.dp_sgd = example_dp.make_dp_sgd_settings(noise, {metric.name: metric.range for metric in job.spec.metrics})
+    with contextlib.closing(app):
+        app.num_examples(context)
 
 
 def _high_delta(delta: float, unit: str, sizes: Mapping[str, int]) -> Iterator[str]:

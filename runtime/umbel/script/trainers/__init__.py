@@ -6,6 +6,7 @@ examples, logged_metrics    how many examples a trainer's data has, and which of
 best_weights, best_files    a trainer's best weights, through restarts and into the closing round
 lightning_ending    the end of Lightning's training: its best checkpoint, and a later `validate`
 lightning, transformers, keras    the callbacks of each; using one of these modules imports its framework
+private_run    what differs under DP-SGD; private_transformers, private_checks and private_steps are for Hugging Face
 """
 
 from __future__ import annotations
@@ -14,10 +15,13 @@ import importlib
 from collections.abc import Callable
 from typing import Any
 
+from umbel.common.contracts.failure_codes import PRIVATE_SCRIPT_KIND
 from umbel.script.errors import ScriptError
+from umbel.script.trainers.private_run import PrivateRun
 from umbel.script.trainers.run import TrainerRun
+from umbel.sdk.api import WrongResult
 
-__all__ = ["TrainerRun", "attach"]
+__all__ = ["PrivateRun", "TrainerRun", "attach"]
 
 # By the package of a trainer's class: our module for it, and the method that trains.
 ADAPTERS = {
@@ -41,6 +45,10 @@ def attach(trainer: Any, run: TrainerRun) -> None:
     module, method = ADAPTERS[package]
     if run.round_steps and module != "transformers":
         raise ScriptError("`steps` is for Hugging Face; set Lightning's val_check_interval, or Keras' steps_per_epoch")
+    if run.is_private:
+        if module != "transformers":
+            raise WrongResult(PRIVATE_SCRIPT_KIND, f"a {type(trainer).__name__} of {package}")
+        module = "private_transformers"
     run_training = importlib.import_module(f"{__name__}.{module}").run_training
     original: Callable[..., Any] = getattr(trainer, method)
 

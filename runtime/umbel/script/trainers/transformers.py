@@ -51,7 +51,8 @@ def run_training(
     run.check_ranks(trainer.args.world_size, "do not change torchrun's environment variables")
     prepare_quantized(trainer.model)
     evaluation = TrainerEvaluation(trainer, run.metrics)
-    evaluation.install()
+    if not run.is_private:  # otherwise `private_transformers` has replaced the evaluation, and no loss is sent
+        evaluation.install()
     if run.is_test_silo:
         return _evaluate_each_model(run, trainer, evaluation)
     earlier_best = None
@@ -65,14 +66,16 @@ def run_training(
     last = TransformersExchange(run, first)
     trainer.add_callback(last)
     evaluation.pool = first.pool_evaluation
-    _watch_training_step(run, trainer)
+    if not run.is_private:
+        _watch_training_step(run, trainer)
     try:
         output = train(resume_from_checkpoint, *args, **kwargs)
     finally:
         trainer.remove_callback(first)
         trainer.remove_callback(last)
         evaluation.pool = None
-    _watch_evaluate(run, trainer, evaluation)
+    if not run.is_private:
+        _watch_evaluate(run, trainer, evaluation)
     return output
 
 

@@ -24,8 +24,8 @@ from umbel.frameworks.torch.dp_sgd.repeatable import HALF_DTYPES, MEAN, Repeatab
 from umbel.sdk.context import Context, seed_call
 from umbel.sdk.reported_metrics import Remark
 
-BATCHES = 3
-ROWS = 8
+BATCHES = 6  # at most; the first one in which any row has a gradient decides
+ROWS = 4
 TOLERANCE = 0.01  # relative to the norms of the examples' gradients
 
 WEIGHTS_CANCEL = Remark("class weights cancel", "", failure_codes.CLASS_WEIGHTS_CANCEL, of_data=True)
@@ -53,6 +53,8 @@ def compare_batch_and_example_losses(module: nn.Module, loss: Loss, loader: Any,
         rows = np.random.default_rng(ctx.round).choice(len(indices), min(len(indices), BATCHES * size), replace=False)
         for start in range(0, len(rows), size):
             remarks += trial.compare([loader.dataset[indices[row]] for row in rows[start : start + size].tolist()])
+            if trial.has_seen_gradient:
+                break
     reseed()
     if mode.weights_cancel:
         return [WEIGHTS_CANCEL]
@@ -93,6 +95,7 @@ class _Trial:
         self._collate = collate
         self._mode = mode
         self._reseed = reseed
+        self.has_seen_gradient = False
 
     def compare(self, items: list[Any]) -> list[Remark]:
         """Compares the summed per-example gradients with the batch's gradient, and returns a remark if they differ.
@@ -107,7 +110,9 @@ class _Trial:
             for total, gradient in zip(sums, gradients, strict=True):
                 total += gradient
         batch_gradients = self._compute_gradients(items)
-        if norm_sum < 1e-4 * _norm(batch_gradients):
+        batch_norm = _norm(batch_gradients)
+        self.has_seen_gradient = norm_sum + batch_norm > 0
+        if norm_sum < 1e-4 * batch_norm:
             return [COMPARES]
         # The factor 1 fits a loss that is a sum, and the batch size one that is a mean.
         pairs = list(zip(sums, batch_gradients, strict=True))

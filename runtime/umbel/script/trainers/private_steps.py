@@ -1,0 +1,126 @@
+"""Gives Hugging Face's `Trainer` the noisy gradients of DP-SGD.
+
+The trainer keeps its loop, optimizer and schedule, but its loader has only empty placeholders. In the last part of each
+optimizer step, Umbel draws one Poisson batch, and calls the trainer's `compute_loss` on one example at a time. So no
+example is padded, and the loss cannot mix examples. The private ``_prepare_inputs`` moves each to the device.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import math
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import torch
+from torch.utils.data import DataLoader
+
+from umbel.frameworks.torch.dp_sgd.comparison import compare_batch_and_example_losses
+from umbel.frameworks.torch.dp_sgd.declared_training import DeclaredTraining
+from umbel.frameworks.torch.dp_sgd.units import UnitGroup
+from umbel.script.trainers.private_checks import has_own_loss
+from umbel.script.trainers.private_run import PrivateRun
+from umbel.script.trainers.run import RunState
+from umbel.sdk.api import WrongResult
+from umbel.sdk.call import Call
+from umbel.sdk.context import Context, call_of, changed
+
+
+class PrivateSteps:
+    """Takes the place of the trainer's `get_train_dataloader` and `training_step`."""
+
+    # Of the latest round whose steps count:
+    _context: Context
+    _training: DeclaredTraining
+    _batches: Iterator[Iterator[UnitGroup]]
+
+    def __init__(self, run: PrivateRun, trainer: Any) -> None:
+        self._run = run
+        self._trainer = trainer
+        self._guard = contextlib.ExitStack()
+        args = trainer.args
+        own = trainer.get_train_dataloader()  # its rows lack the columns that the model does not take
+        size = args.train_batch_size * args.gradient_accumulation_steps
+        self._loader = DataLoader(own.dataset, size, collate_fn=own.collate_fn, num_workers=args.dataloader_num_workers)
+        self._placeholders = DataLoader(
+            range(len(own.dataset)), args.train_batch_size, collate_fn=lambda _: {}, drop_last=args.dataloader_drop_last
+        )
+
+    @contextlib.contextmanager
+    def attached(self) -> Iterator[None]:
+        trainer = self._trainer
+        trainer.get_train_dataloader = lambda: self._placeholders
+        trainer.training_step = self._step
+        try:
+            with self._guard:
+                yield
+        finally:
+            del trainer.get_train_dataloader, trainer.training_step
+
+    def check_loss(self) -> None:
+        """Raises WrongResult if the loss needs a batch. That depends on the rows, so call it only on the sample."""
+        if has_own_loss(self._trainer):
+            for remark in compare_batch_and_example_losses(self._trainer.model, self._loss, self._loader, Context()):
+                if remark.code is not None:
+                    raise WrongResult(remark.code)
+
+    def describe(self) -> str:
+        """Returns a line about the noise of the first round. Raises Unsupported."""
+        if self._run.reads_sample:
+            return ""
+        args, state = self._trainer.args, self._trainer.state
+        steps = self._run.round_steps or (state.eval_steps if args.eval_strategy == "steps" else 0)
+        steps = steps or math.ceil(len(self._placeholders) / args.gradient_accumulation_steps)
+        return str(self._make_training(self._make_context(1), min(steps, state.max_steps)).noise)
+
+    def begin_round(self, number: int, planned: int) -> None:
+        self._context = self._make_context(number)
+        self._training = self._make_training(self._context, planned)
+        self._batches = itertools.chain.from_iterable(itertools.repeat(self._training.batches))
+        self._guard.enter_context(self._training.guarded())
+
+    def confirm_round(self) -> float:
+        self._guard.close()
+        dp_sgd = call_of(self._context).dp_sgd
+        assert dp_sgd is not None
+        assert self._training.noise is not None
+        if dp_sgd.noise_multiplier is None:  # otherwise the update is only sent again
+            self._training.noise.confirm_applied()
+            for remark in self._training.report(self._context.round):
+                self._run.send_remark(remark)
+        assert dp_sgd.noise_multiplier is not None
+        return dp_sgd.noise_multiplier
+
+    def save_optimizer(self, path: Path) -> None:
+        torch.save(self._trainer.optimizer.state_dict(), path)
+
+    def load_optimizer(self, path: Path) -> None:
+        self._trainer.optimizer.load_state_dict(torch.load(path, map_location="cpu", weights_only=True))
+
+    def _make_context(self, number: int) -> Context:
+        privacy = self._run.privacy
+        return changed(Context(privacy.silo, seed=privacy.seed, round=number), Call(dp_sgd=replace(privacy.dp_sgd)))
+
+    def _make_training(self, ctx: Context, steps: int) -> DeclaredTraining:
+        # vmap would not help: texts differ in length, and it cannot run checkpointed or quantized layers.
+        return DeclaredTraining(ctx, self._trainer.model, self._loader, None, (1, steps), self._loss, vectorized=False)
+
+    def _loss(self, model: Any, example: Any) -> Any:
+        """Without ``num_items_in_batch``, the loss is the mean over this example's own tokens."""
+        trainer = self._trainer
+        items = None
+        if trainer.compute_loss_func is not None:  # such a function usually divides by it
+            _, items = trainer.get_batch_samples(iter([example]), 1, trainer.args.device)
+        inputs = trainer._prepare_inputs(example)  # noqa: SLF001
+        with trainer.compute_loss_context_manager():
+            return trainer.compute_loss(model, inputs, num_items_in_batch=items)
+
+    def _step(self, model: Any, *_: Any, **__: Any) -> torch.Tensor:
+        # Any other round has no budget, and an optimizer would carry its gradients into the next one.
+        if self._run.state is RunState.TRAINING and self._trainer.accelerator.sync_gradients:
+            model.train()
+            self._training.set_gradients(next(self._batches))
+        return torch.zeros((), device=self._trainer.args.device)  # the loss has no noise
