@@ -219,7 +219,6 @@ nav:
           - reference/http.md
           - reference/secure-aggregation-protocol.md
           - reference/conformance.md
-      - reference/earlier-releases.md
       - reference/glossary.md
       - Development:
           - architecture.md
