@@ -38,7 +38,7 @@ DOCKER = f"""#!/bin/sh
 printf '%s\\n' "$*" >> "$0.log"
 case $* in build*--tag*) for last; do :; done; /usr/bin/find "$last" ! -type d -printf '%P\\n' > "$0.files" ;; esac
 case $1 in
-run) case $* in *uname*) echo x86_64 ;; *) echo '[1, 1, 1]' ;; esac ;;
+run) case $* in *uname*) echo x86_64 ;; *) echo 'layout: [["w", "F32", [1], false]]'; echo '[1, 1, 4]' ;; esac ;;
 image) echo amd64 ;;
 save) /bin/tar -C "$0.image" -cf - manifest.json layer.tar ;;
 push) echo "v1: digest: {DIGEST} size: 1573" ;;
