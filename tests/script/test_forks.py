@@ -161,10 +161,17 @@ def state(it):
     if type(it) is torch.Generator:
         return it.get_state().tolist()
 
-defaults = (random.random.__self__, np.random.rand.__self__, torch.default_generator)
+import sympy, tempfile
+from sklearn.ensemble._hist_gradient_boosting.grower import TreeGrower
+harmless = (
+    random.random.__self__, np.random.rand.__self__, torch.default_generator,  # seeded alike in every silo
+    getattr(tempfile._get_candidate_names(), '_rng', None),  # replaced at its first use in another process
+    sympy.Dummy._prng,  # used only during the import
+    *TreeGrower.__init__.__defaults__,  # every estimator passes a generator of its own
+)
 everything = {id(it): it for holder in gc.get_objects() for it in gc.get_referents(holder)}
 everything |= {id(it): it for module in list(sys.modules.values()) for it in getattr(module, "__dict__", {}).values()}
-states = [state(it) for it in everything.values() if not any(it is default for default in defaults)]
+states = [state(it) for it in everything.values() if not any(it is known for known in harmless)]
 more = dict(early=early, draw=torch.rand(1).item(), states=[zlib.crc32(repr(it).encode()) for it in states if it])
 """
 
