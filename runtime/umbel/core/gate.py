@@ -76,7 +76,7 @@ class Gate:
 
     def pass_training_silos(self, record: RoundRecord, sums: Reducer) -> None:
         """Gates the pooled evaluation of the training silos."""
-        exact = {
+        exact: Json = {
             "metrics": record.evaluate,
             "pooled": record.pooled,
             "omitted": record.omitted,
@@ -184,5 +184,5 @@ def _keep_only_loss(record: RoundRecord, results: Json) -> dict[str, Any]:
     """Returns the loss without its interval and its number of examples, and counts the other metrics as withheld."""
     record.withhold({MISSING_SILO: len(results["metrics"].keys() - {LOSS})})
     shown = select_metrics(results, {LOSS}) | {"examples": None}
-    emptied = {key: {} for key in ("intervals", "subgroups") if key in shown}
+    emptied: dict[str, Json] = {key: {} for key in ("intervals", "subgroups") if key in shown}
     return shown | emptied | ({"pooled": {name: {} for name in shown["pooled"]}} if "pooled" in shown else {})

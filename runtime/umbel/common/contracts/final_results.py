@@ -35,7 +35,7 @@ def read_results(folder: Path) -> list[Json]:
 
 def parse_results(content: str | bytes) -> list[Json]:
     """Skips damaged lines, since the history is complete without them."""
-    results = []
+    results: list[Json] = []
     for line in content.splitlines():
         try:
             result = json.loads(line)
