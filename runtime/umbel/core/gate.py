@@ -33,7 +33,7 @@ TEST_SILOS = "test"
 Json = Mapping[str, Any]
 
 
-class Gate:
+class MetricGate:
     """Replaces the exact metrics in a round's record by those that may be published.
 
     Args:

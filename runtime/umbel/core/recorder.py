@@ -14,7 +14,7 @@ from umbel.aggregation.score_noise import ScoreNoise
 from umbel.core.best import describe_if_best
 from umbel.core.evaluation_sums import EvaluationSums
 from umbel.core.gain_keeper import GainKeeper
-from umbel.core.gate import Gate
+from umbel.core.gate import MetricGate
 from umbel.core.global_model import Arrival
 from umbel.core.round_record import RoundRecord
 from umbel.core.script_metrics import CHANGED, UNCHANGED, PublishedMetrics, list_evaluated
@@ -56,7 +56,7 @@ class Recorder:
         self.best: Mapping[str, Any] = board.get("best", {})
         self._published = PublishedMetrics(saved)
         self.idle_since = now
-        self.gate = Gate(job, saved, simulated=simulated)
+        self.gate = MetricGate(job, saved, simulated=simulated)
         self.gains = GainKeeper(job, saved, simulated=simulated, round_value=self.gate.round_value)
         self.score_noise = ScoreNoise(job, saved, simulated=simulated)
         self._job = job

@@ -41,7 +41,7 @@ def explain_withheld(job: FederatedJob, record: RoundRecord, reasons: Mapping[st
     """Returns the text of a warning for each withheld metric or subgroup variable that deserves one.
 
     Args:
-        reasons: Why each metric was withheld, from `ReleasedMetrics.reasons` and `Gate.incomplete`.
+        reasons: Why each metric was withheld, from `ReleasedMetrics.reasons` and `MetricGate.incomplete`.
     """
     spec = job.spec
     causes = {name: CODE_FAULTS[reason] for name, reason in reasons.items() if reason in CODE_FAULTS}

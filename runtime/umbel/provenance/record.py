@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from umbel.common.contracts import job_states
+from umbel.common.contracts.final_results import add_results, read_results
 from umbel.provenance.origin import HUB, SIMULATION, Origin
 from umbel.provenance.record_file import FORMAT, Record
 from umbel.provenance.redaction import narrow_to_silo
@@ -34,25 +35,25 @@ _SILO_MAY_KNOW = (
 def read_history(state: Path, round: int) -> list[Attempt]:
     try:
         with (state / "history.jsonl").open(encoding="utf-8", errors="replace") as lines:
-            return parse_history(lines, round)
+            return parse_history(lines, round, read_results(state))
     except OSError:  # the record then says that the history lacks its rounds
         return []
 
 
-def parse_history(lines: Iterable[str], round: int) -> list[Attempt]:
+def parse_history(lines: Iterable[str], round: int, results: Sequence[Attempt] = ()) -> list[Attempt]:
     """Keeps little of the rounds other than ``round``, so that a long history takes little memory. Skips damaged lines,
     and those that a crash has repeated."""
     attempts = {}
     for line in lines:
         try:
-            stored = json.loads(line)
+            stored = add_results(json.loads(line), results)
             key = (int(stored["round"]), int(stored["attempt"]))
         except (ValueError, KeyError, TypeError):
             continue
         names = (
-            (*_COUNTS, *_METRICS, "noise", "restoredRound", "keptMetrics")
+            (*_COUNTS, *_METRICS, "evaluation", "noise", "restoredRound", "keptMetrics")
             if key[0] == round
-            else (*_COUNTS, "evaluate")
+            else (*_COUNTS, "evaluate", "evaluation")
         )
         attempts[key] = {name: stored[name] for name in names if name in stored}
         if "pooled" in stored:
@@ -78,6 +79,7 @@ def build_record(origin: Origin, history: Sequence[Attempt], round: int, tensors
                 last = {
                     **last,
                     "evaluate": attempt["evaluate"],
+                    "evaluation": attempt.get("evaluation"),
                     "noise": attempt.get("noise"),
                     "pooled": attempt.get("pooled", ()),
                 }
@@ -85,6 +87,7 @@ def build_record(origin: Origin, history: Sequence[Attempt], round: int, tensors
         inherited = set(committed[restored].get("pooled", ())) - set(last.get("evaluate", ()))
         last = {**last, "pooled": [*inherited, *last.get("pooled", ())]}
         last = {**last, "evaluate": {**committed[restored].get("evaluate", {}), **last.get("evaluate", {})}}
+    missing = (last.get("evaluation") or {}).get("missing")
     committed.pop(0, None)  # the evaluation of a model that was not trained
     obstacles = list(_find_obstacles(origin, list(committed.values()), round))
     return {
@@ -105,6 +108,7 @@ def build_record(origin: Origin, history: Sequence[Attempt], round: int, tensors
             "partialUpdates": sum(attempt.get("partial", 0) for attempt in committed.values()),
         },
         "metrics": {phase: dict(last.get(phase) or {}) for phase in _METRICS},
+        **({"missingSilos": missing} if missing and "pool" not in origin.manifest["spec"] else {}),
         "pooledMetrics": _list_pooled_metrics(origin, last),
         **({"gains": origin.gains[str(round)]} if str(round) in origin.gains else {}),
         **({"metricNoise": dict(last["noise"])} if last.get("noise") else {}),

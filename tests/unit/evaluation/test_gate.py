@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import math
 from collections.abc import Iterator
 from typing import Any
@@ -18,9 +19,11 @@ from umbel.aggregation.digits import round_estimate
 from umbel.aggregation.release import Reducer
 from umbel.analytics.report.training_export import export_training
 from umbel.common.contracts.final_results import parse_results, read_results, write_results
-from umbel.core.gate import Gate
+from umbel.core.gate import MetricGate
 from umbel.core.held_results import HeldResults
 from umbel.core.round_record import RoundRecord
+from umbel.provenance.origin import RUN, start_origin
+from umbel.provenance.record import build_record, parse_history
 from umbel.report.models import tabulate_models
 from umbel.report.page import render
 from umbel.runner import progress, status
@@ -148,11 +151,18 @@ def test_the_export_has_the_last_complete_test_beside_a_last_model_with_only_a_l
     assert "tested by 3 of 4 test silos, so only the loss is shown" in (tmp_path / "metrics.csv").read_text("utf-8")
 
 
+def test_the_model_record_has_the_final_results_and_says_that_they_lack_a_silo(tmp_path):
+    study = Study(total=1, absent={(1, "a")})
+    history = parse_history(map(json.dumps, study.history), 1, study.results)
+    record = build_record(start_origin(tmp_path, study.job, "uid", RUN, has_rounds=False), history, 1, {})
+    assert (record["metrics"]["evaluate"].keys(), record["missingSilos"]) == (ALL_METRICS, 1)
+
+
 def test_a_simulation_has_all_digits_and_publishes_its_figures_once():
     job = make_job(3, role="Train")
     record = RoundRecord(1, 1, 0.0, evaluate={"m": 0.123456}, evaluation={"silos": 3, "missing": 1})
     record.pooled = {"m": {"interval": [0.1, 0.2], "matrix": [[20, 30], [40, 50]]}}
-    gate = Gate(job, {}, simulated=True)
+    gate = MetricGate(job, {}, simulated=True)
     gate.pass_training_silos(record, Reducer({}))
     gate.note_release(record)
     assert (record.evaluate, record.pooled) == ({"m": 0.123456}, {"m": {"interval": [0.1, 0.2]}})

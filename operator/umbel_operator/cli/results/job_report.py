@@ -77,7 +77,7 @@ async def read_report(kube: Kube, volume: ModelVolume, live: Object | None, imag
         return report
     origin = origin_of(volume, await read_files(kube, volume, image, f"job/{ORIGIN}"))
     final = volume.round or last
-    history = parse_history(text.splitlines(), final)
+    history = parse_history(text.splitlines(), final, results)
     record = build_record(origin, history, final, origin.tensors) if origin else None
     return replace(report, has_model=True, model_record=record)
 

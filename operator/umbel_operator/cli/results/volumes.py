@@ -13,7 +13,7 @@ from typing import Any, BinaryIO
 import click
 
 from umbel.common.contracts import job_states
-from umbel.common.contracts.final_results import RESULTS_FILE
+from umbel.common.contracts.final_results import RESULTS_FILE, parse_results
 from umbel.errors import CliError
 from umbel.provenance import origin as origin_file
 from umbel.provenance.digest import describe_stored_tensors
@@ -240,7 +240,7 @@ def write_record(
     origin = origin_of(volume, origin_text)
     record = None
     if origin is not None:
-        history = parse_history(history_text.splitlines(), number)
+        history = parse_history(history_text.splitlines(), number, parse_results(results_text))
         record = build_record(origin, history, number, describe_stored_tensors(model))
     save_record(volume.job, model, record)
 
