@@ -116,6 +116,11 @@ long http_call(struct http *http, const char *method, const char *path, struct s
     return carry_out(http, path, into, 0, room);
 }
 
+bool http_has_sent(const struct http *http) {
+    curl_off_t sent = 0;
+    return curl_easy_getinfo(http->call.easy, CURLINFO_SIZE_UPLOAD_T, &sent) != CURLE_OK || sent > 0;
+}
+
 long http_resume(struct http *http, const char *path, const char *tag, uint8_t *into, size_t have, size_t room) {
     CURL *easy = http->call.easy;
     char range[64], condition[URL];

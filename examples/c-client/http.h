@@ -41,6 +41,9 @@ void http_ask(struct http *http, const char *path, uint8_t *into, size_t room);
 /* A whole request that says something; its answer is written to `into`. Returns the status. */
 long http_call(struct http *http, const char *method, const char *path, struct slice body, uint8_t *into, size_t room);
 
+/* Whether any of the last call's body has left this device. */
+bool http_has_sent(const struct http *http);
+
 /* Get a file of which the first `have` bytes are in `into`, from a transfer that broke off. `tag`: the file's digest.
    However this ends, the first `call.length` bytes are there. */
 long http_resume(struct http *http, const char *path, const char *tag, uint8_t *into, size_t have, size_t room);

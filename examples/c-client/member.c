@@ -87,15 +87,17 @@ static void take_up(struct member *member, const struct task *task) {
     member->task = *task;
 }
 
-/* Counts the task on disk before any work, or declines it. A task is not counted again while it is unanswered. */
+/* Counts the task on disk before any work, or declines it. It counts again once its result may have arrived. */
 static bool count_task(struct member *member, const struct task *task) {
-    const bool bounded = member->job.max_participations > 0;
+    const struct job *job = &member->job;
+    const bool keeps_count = member->in_pool || job->max_participations > 0;
+    const uint32_t cost = !keeps_count ? 0 : task->phase == TRAIN ? job->training_cost : job->evaluation_cost;
     if (member->counted) {
         return true;
     }
-    if (bounded && participations_left(member) == 0) {
-        decline(member, task, BUDGET_SPENT, "this device has reached the job's maxParticipations");
-    } else if (!state_charge(&member->state, member->job.uid, bounded ? 1 : 0)) {
+    if (cost > 0 && (uint64_t)state_participations(&member->state, job->uid) + cost > job->budget) {
+        decline(member, task, BUDGET_SPENT, "this device has spent its privacy budget for the job");
+    } else if (!state_charge(&member->state, job->uid, cost)) {
         decline(member, task, FAILED, "the participation cannot be counted; check the free space for --state");
     } else {
         member->counted = true;

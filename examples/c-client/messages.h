@@ -21,6 +21,8 @@ struct job {
     double epochs, batch, rate;
     uint32_t max_participations; /* 0: unlimited */
     bool has_noise;              /* it has differential privacy */
+    /* What a task adds to a device's count, and how high that may get. All are 0 without differential privacy. */
+    uint32_t training_cost, evaluation_cost, budget;
     double rest_seconds;
 };
 

@@ -2,6 +2,7 @@
 #include "layout.h"
 #include "messages.h"
 
+#include <math.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -42,19 +43,42 @@ static void read_config(struct slice json, struct job *job) {
     job->rate = number_of(config, "\"learningRate\":", 0.1);
 }
 
-/* Reads the bound in Welcome.noise_json. Returns false if there may be a bound that this client cannot read. */
+enum { WHOLE_BUDGET = 1000000000 }; /* without maxParticipations, a device counts billionths of its budget */
+
+/* A count in a flat JSON object, or -1. `key` has its quotes and its colon. */
+static long long count_of(const char *json, const char *key) {
+    const char *found = strstr(json, key);
+    const long long count = found != NULL ? strtoll(found + strlen(key), NULL, 10) : -1;
+    return count >= 0 && count <= UINT32_MAX ? count : -1;
+}
+
+/* The cost of one attempt, if so many planned ones and their reserve share this part of the budget. */
+static uint32_t cost_of(double part, long long planned) {
+    const double attempts = (double)planned + ceil(0.1 * (double)planned);
+    return planned > 0 ? (uint32_t)ceil(part / attempts * WHOLE_BUDGET) : WHOLE_BUDGET + 1;
+}
+
+/* Reads the budget in Welcome.noise_json. Returns false if there is one that this client cannot read. */
 static bool read_noise(struct slice json, struct job *job) {
     const char *const key = "\"max_participations\":";
     char noise[4096];
     job->has_noise = json.length > 0;
     copy(json, noise, sizeof noise);
-    const char *found = strstr(noise, key);
-    if (found == NULL) {
-        return json.length < sizeof noise;
+    if (!job->has_noise || json.length >= sizeof noise) {
+        return !job->has_noise;
     }
-    const long long bound = strtoll(found + strlen(key), NULL, 10);
-    job->max_participations = bound > 0 && bound <= UINT32_MAX ? (uint32_t)bound : 0;
-    return job->max_participations > 0;
+    if (strstr(noise, key) != NULL) {
+        const long long bound = count_of(noise, key);
+        job->budget = job->max_participations = bound > 0 ? (uint32_t)bound : 0;
+        job->training_cost = job->evaluation_cost = 1;
+        return bound > 0;
+    }
+    const long long rounds = count_of(noise, "\"rounds\":"), evaluations = count_of(noise, "\"evaluations\":");
+    const double for_metrics = evaluations == 0 ? 0 : rounds > 0 ? 0.1 : 1;
+    job->budget = WHOLE_BUDGET;
+    job->training_cost = cost_of(1 - for_metrics, rounds);
+    job->evaluation_cost = cost_of(for_metrics, evaluations);
+    return rounds >= 0 && evaluations >= 0;
 }
 
 bool read_welcome(struct slice body, struct job *job) {

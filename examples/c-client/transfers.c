@@ -60,6 +60,9 @@ static const char *offer(struct member *member, const char *path, struct slice b
     uint64_t reason = 0;
     enum code code = NO_ACK;
     const long status = http_call(&member->http, "POST", path, body, answer, sizeof answer);
+    if (http_has_sent(&member->http)) {
+        member->counted = false; /* it may be in a sum, and the server of the next session may have forgotten that */
+    }
     if (status == OK) {
         code = read_ack((struct slice){answer, member->http.call.length}, &reason);
     }

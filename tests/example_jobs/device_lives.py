@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import json
 import random
 from collections import Counter
 from pathlib import Path
 from typing import Protocol
 
-BOUND = 2  # the jobs' maxParticipations, which is one privacy budget
+BOUND = 2  # the trainings that make one privacy budget
+BOUNDED = json.dumps({"unit": "Member", "rounds": 10, "evaluations": 0, "max_participations": BOUND})
+UNBOUNDED = json.dumps({"unit": "Member", "rounds": 1, "evaluations": 0})  # one round, and one attempt in reserve
 APPROVED = {None: 1, "1": 1, "2": 2, "3": 3, "all": 0}  # the budgets that each value of --jobs approves
 EVENTS = (
     "round",
@@ -18,6 +21,7 @@ EVENTS = (
     "recreated job",
     "earlier job",
     "emptied server",
+    "lost answer",
 )
 
 
@@ -26,8 +30,11 @@ class Device(Protocol):
 
     async def stop(self) -> None: ...
 
-    async def train(self, uid: str, round_: int) -> bool:
-        """Offers a task of this job in a new session. Returns whether the server has accepted an update."""
+    async def train(self, uid: str, round_: int, noise: str = BOUNDED, *, answers: bool = True) -> bool:
+        """Offers a task of this job in a new session. Returns whether the server has got an update.
+
+        Without ``answers``, the session ends before the device hears that.
+        """
 
 
 async def live(device: Device, state: Path, seed: int, steps: int) -> None:
@@ -40,7 +47,8 @@ async def live(device: Device, state: Path, seed: int, steps: int) -> None:
     sums: Counter[str] = Counter()
     backups: list[tuple[Path, bytes]] = []
     fault_at = draw.randrange(1, steps - 2)
-    story = [f"--jobs {jobs}"]
+    noise = (BOUNDED, UNBOUNDED)[seed % 2]
+    story = [noise, f"--jobs {jobs}"]
     await device.start(jobs)
     for step in range(steps):
         event = "fault" if step == fault_at else draw.choice(EVENTS) if step else "round"
@@ -62,8 +70,9 @@ async def live(device: Device, state: Path, seed: int, steps: int) -> None:
             rounds[uid] = 0
         rounds[uid] += 1
         story.append(event)
-        if await device.train(uid, rounds[uid]):
-            sums[uid] += 1
+        if event == "lost answer":  # and then a server without its state gives the same task
+            sums.update([uid] * await device.train(uid, rounds[uid], noise, answers=False))
+        sums.update([uid] * await device.train(uid, rounds[uid], noise))
         assert sums, "a new device takes its first task"
         assert len(sums) <= approved, (sums, story)
         assert max(sums.values()) <= BOUND, (sums, story)

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from example_jobs.device_lives import live
+from example_jobs.device_lives import BOUNDED, UNBOUNDED, live
 from example_jobs.fleet import pool_spec
 from example_jobs.mixed import EXAMPLE, SANITIZERS, build
 from manifests import job_manifest
@@ -207,7 +207,7 @@ class LivingDevice:
             os.killpg(self._stage.process.pid, signal.SIGKILL)
         await self._stage.process.wait()
 
-    async def join(self, uid: str) -> PlayedSession | None:
+    async def join(self, uid: str, noise: str = BOUNDED) -> PlayedSession | None:
         """Returns the session in which the device has declared itself, or None if it stays out of the job."""
         stage = self._stage
         self._bench.offer_job(stage, uid)
@@ -215,19 +215,23 @@ class LivingDevice:
             with contextlib.suppress(scenario.ClientFault):  # it has exited, or the session is of an earlier process
                 session = await stage.session()
                 hello = (await stage.message(session, "hello")).hello
-                stage.send_welcome(session, hello, noise_json=participations.TERMS.text)
+                stage.send_welcome(session, hello, noise_json=noise)
                 if await session.messages.get():
                     return session
                 if self._bench.log.endswith("waiting for the next job\n"):
                     break
         return None
 
-    async def train(self, uid: str, round_: int) -> bool:
-        session = await self.join(uid)
+    async def train(self, uid: str, round_: int, noise: str = BOUNDED, *, answers: bool = True) -> bool:
+        session = await self.join(uid, noise)
         if session is None:
             return False
         try:
-            await self._stage.round(session, round_)
+            self._stage.give(session, round_)
+            update = await self._stage.update(session, round_)
+            if not answers:
+                session.end()
+            update.answer.set_result(scenario.ACCEPTED if answers else pb.Ack(code=pb.TRY_AGAIN))
         except scenario.ClientFault as fault:
             if "sent decline instead of an update" not in str(fault):
                 raise
@@ -240,6 +244,15 @@ class LivingDevice:
 @pytest.mark.parametrize("seed", range(8))
 async def test_no_sequence_of_events_exceeds_the_approved_budgets(bench: Bench, seed: int) -> None:
     await bench.play(lambda stage: live(LivingDevice(bench, stage), bench.state, seed, steps=10))
+
+
+@pytest.mark.parametrize("noise", [BOUNDED, UNBOUNDED])
+async def test_an_unconfirmed_result_is_charged_again_in_a_new_session(bench: Bench, noise: str) -> None:
+    async def script(stage: Scenario) -> None:
+        device = LivingDevice(bench, stage)
+        assert [await device.train("a", 1, noise, answers=False) for _ in range(3)] == [True, True, False]
+
+    await bench.play(script)
 
 
 @pytest.mark.parametrize("name", ["participations", "participations.copy"])

@@ -1,8 +1,8 @@
-"""A device's count of the tasks that it has taken in a job with ``maxParticipations``.
+"""A device's count of what it has spent in a job whose server adds the noise.
 
-The server plans its noise for that many sums with one device in them. It cannot recognize a device that returns, so
-the guarantee rests on this count. A task is counted on the disk before its work begins. Thus nothing uncounted is ever
-sent, and the count does not depend on the device's data.
+The server plans its noise for a number of sums with one device in them. It cannot recognize a device that returns, and
+may lose its own state, so the guarantee rests on this count. A task is counted on the disk before its work begins.
+Thus nothing uncounted is ever sent, and the count does not depend on the device's data.
 """
 
 from __future__ import annotations
@@ -10,17 +10,21 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import json
+import math
+from collections.abc import Mapping
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from umbel.common import files
 from umbel.errors import UmbelError
 from umbel.privacy.count_copies import JobCopy, are_counts
+from umbel.privacy.rdp_accountant import BudgetPlan
 
 FILE = "participations.json"  # the count of each job, by its uid
 LOCK_FILE = "participations.lock"
 MARKER_FILE = "has-participated"  # tells a lost count from a first start
 COPY_NAME = "participations"  # of the count in `count_copies`
+WHOLE_BUDGET = 10**9  # without maxParticipations, the count is in billionths of the budget
 
 
 class CountUnusable(UmbelError):
@@ -34,6 +38,28 @@ class TaskId(NamedTuple):
     phase: int
     round: int
     attempt: int
+
+
+class TaskCosts(NamedTuple):
+    """What a training and an evaluation add to a device's count, and how high that count may get."""
+
+    training: int
+    evaluation: int
+    bound: int
+
+    @classmethod
+    def of(cls, noise: Mapping[str, Any]) -> TaskCosts:
+        """Takes the fields of `NoiseTerms`. Raises CountUnusable."""
+        if "max_participations" in noise:
+            return cls(1, 1, noise["max_participations"])
+        planned = {name: noise.get(name) for name in ("rounds", "evaluations")}
+        if not are_counts(planned):
+            raise CountUnusable("the server's privacy terms have no numbers of rounds and evaluations; upgrade it")
+        plan = BudgetPlan.of(noise["rounds"], noise["evaluations"])
+        # A kind of task that the job has not planned is never affordable.
+        training = math.ceil(plan.training * WHOLE_BUDGET) or WHOLE_BUDGET + 1
+        evaluation = math.ceil(plan.evaluation * WHOLE_BUDGET) or WHOLE_BUDGET + 1
+        return cls(training, evaluation, WHOLE_BUDGET)
 
 
 class ParticipationCount:
@@ -75,15 +101,15 @@ class ParticipationCount:
     def _used(self) -> int:
         return max(self._counts.get(self._job_uid, 0), self._copy.get(COPY_NAME) if self._copy else 0)
 
-    def charge(self, task: TaskId, bound: int) -> bool:
+    def charge(self, task: TaskId, bound: int, cost: int = 1) -> bool:
         """Counts a task, and returns whether the device may do it. Raises OSError, and then it may not."""
         # A new session repeats the open task, for which the server takes one result from each name. A client that
         # starts again has a new name, so this exception is not stored.
         if task == self._last_task:
             return True
-        if not self.remaining(bound):
+        if self.remaining(bound) < cost:
             return False
-        counts = self._counts | {self._job_uid: self._used() + 1}
+        counts = self._counts | {self._job_uid: self._used() + cost}
         files.replace(self._path, json.dumps(counts).encode(), durable=True)
         self._counts = counts
         self._write_marker()

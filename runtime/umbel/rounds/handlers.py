@@ -271,7 +271,7 @@ def _on_declined(state: State, event: ev.Declined) -> None:
         return
     if event.reason == NOT_ELIGIBLE:
         state.membership.mark_ineligible(event.silo)
-    elif event.reason == BUDGET_SPENT and state.settings.max_participations:
+    elif event.reason == BUDGET_SPENT and state.settings.devices_keep_count:
         state.membership.mark_spent(event.silo)
     elif was_open:
         state.membership.confirm_task(event.silo)

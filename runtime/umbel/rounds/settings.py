@@ -35,6 +35,7 @@ class RoundSettings:
         self.selects_by_metric = self.evaluate_every > 0 and (spec.model.keep or rounds.stop_when.metric) is not None
         self.noise = noise_of(job)
         self.max_participations = self.noise.bound if self.noise else None
+        self.devices_keep_count = bool(spec.pool and self.noise and not self.noise.in_silos)
         self.training_is_spent = False  # the privacy budget ends the job with the current model
         self.has_script = bool(spec.app.script)
         self._spec = spec

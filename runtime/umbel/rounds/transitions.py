@@ -397,8 +397,8 @@ def _close_attempt(state: State, attempt: Attempt, verdict: Verdict) -> None:
         return abandon(state, attempt, reasons.SCRIPTS_ENDED, outcomes, counted=False)
     if scripts.have_failed_after_loop(attempt):
         return abandon(state, attempt, reasons.FAILED_AFTER_LOOP, outcomes, counted=True)
-    # Under maxParticipations, other devices can take the place of those that have spent their budgets.
-    budgets_end_job = state.settings.noise is not None and not state.settings.max_participations
+    # In a pool, other devices can take the place of those that have spent their budgets.
+    budgets_end_job = state.settings.noise is not None and not state.settings.devices_keep_count
     if state.end is None and budgets_end_job and attempt.failed_by_budgets():
         state.settings.training_is_spent = True
         return abandon(state, attempt, verdict.reason, outcomes, counted=False)

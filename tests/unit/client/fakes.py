@@ -59,6 +59,7 @@ class FakeServer:
         self.answers: list[pb.Ack | TransportError] = []  # to uploads, in order; then ACCEPTED
         self.answering = asyncio.Event()  # while it is cleared, answers to uploads wait
         self.answering.set()
+        self.loses_answers = False  # an update arrives, and the connection breaks before its answer
         self.fetches = 0
         self.sent = bytearray()  # every byte of every upload and control message
         self.dial_faults: list[TransportError] = []
@@ -168,7 +169,7 @@ class FakeConnection:
         self._server = server
 
     async def session(self) -> FakeSession:
-        session = FakeSession(self._server)
+        session = self._session = FakeSession(self._server)
         self._server.sessions.put_nowait(session)
         return session
 
@@ -186,6 +187,9 @@ class FakeConnection:
         flat = self._server.up.empty()
         flat[:] = np.frombuffer(received, np.uint8)
         self._server.updates.put_nowait((header, self._server.up.views(flat)))
+        if self._server.loses_answers:
+            self._session.break_off()
+            raise BROKEN
         await self._server.answering.wait()
         return answer
 

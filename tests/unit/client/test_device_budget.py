@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from example_jobs.device_lives import BOUND, live
+from example_jobs.device_lives import BOUNDED, UNBOUNDED, live
 
 from umbel.cli import client_run
 from umbel.client.channel.memory import Shared
@@ -25,12 +25,11 @@ from umbel.client.ranks.place import ALONE
 from umbel.client.reporting.time_totals import Timekeeper
 from umbel.common.backoff import Backoff
 from umbel.errors import CliError
+from umbel.privacy.participation_count import TaskCosts
 
 from .fake_hub import Hub, OneTensor
 from .fakes import FakeSession, in_a_thread
 from .polling import TICK, until
-
-NOISE = json.dumps({"unit": "Member", "max_participations": BOUND})
 
 
 class Device:
@@ -65,7 +64,7 @@ class Device:
         assert isinstance(end, int | asyncio.CancelledError | RefusedError | CliError), repr(end)
         self.hub = Hub()
 
-    async def join(self, uid: str, noise: str = NOISE) -> FakeSession | None:
+    async def join(self, uid: str, noise: str = BOUNDED) -> FakeSession | None:
         """Returns the session in which the device has declared itself, or None if it stays out of the job."""
         self.hub.welcome.welcome.job_uid = uid
         self.hub.welcome.welcome.noise_json = noise
@@ -80,11 +79,12 @@ class Device:
                 return session
         return None
 
-    async def train(self, uid: str, round_: int, noise: str = NOISE) -> bool:
+    async def train(self, uid: str, round_: int, noise: str = BOUNDED, *, answers: bool = True) -> bool:
         session = await self.join(uid, noise)
         if session is None:
             return False
         updates = self.hub.server.updates
+        self.hub.server.loses_answers = not answers
         session.say(self.hub.server.task(round_))
         await until(lambda: not (session.silent and updates.empty()))
         is_accepted = not updates.empty() and bool(updates.get_nowait())
@@ -127,7 +127,7 @@ async def test_no_sequence_of_events_exceeds_the_approved_budgets(device, tmp_pa
     await live(device, tmp_path, seed, steps=14)
 
 
-@pytest.mark.parametrize("first_noise", [NOISE, '{"unit": "Member"}', ""])
+@pytest.mark.parametrize("first_noise", [BOUNDED, UNBOUNDED, ""])
 async def test_a_restart_grants_no_budget_and_a_higher_limit_grants_one(device, first_noise):
     await device.start(None)
     assert await device.train("a", 1, first_noise)
@@ -157,16 +157,28 @@ async def test_all_jobs_means_those_without_differential_privacy(device, caplog)
 
 
 @pytest.mark.parametrize("jobs", [None, "1"])
-async def test_an_emptied_server_is_charged_for_the_same_task(device, jobs):
+@pytest.mark.parametrize("noise", [BOUNDED, UNBOUNDED])
+@pytest.mark.parametrize("answers", [True, False])
+async def test_an_emptied_server_is_charged_for_the_same_task(device, jobs, noise, answers):
     await device.start(jobs)
-    assert [await device.train("a", 1) for _ in range(3)] == [True, True, False]
+    assert [await device.train("a", 1, noise, answers=answers) for _ in range(3)] == [True, True, False]
+
+
+@pytest.mark.parametrize(
+    ("rounds", "evaluations", "training", "evaluation"),
+    [(50, 5, 0.9 / 55, 0.1 / 6), (10, 0, 1 / 11, None), (0, 1, None, 1 / 2)],
+)
+def test_a_task_costs_its_share_of_the_plan(rounds, evaluations, training, evaluation):
+    costs = TaskCosts.of({"rounds": rounds, "evaluations": evaluations})
+    for cost, share in ((costs.training, training), (costs.evaluation, evaluation)):
+        assert cost > costs.bound if share is None else share <= cost / costs.bound < share + 2e-9
 
 
 async def test_a_finished_job_is_not_joined_again(device):
-    device.hub.start("a", noise_json='{"unit": "Member"}')
+    device.hub.start("a", noise_json=UNBOUNDED)
     await device.start(None)
     await device.hub.complete()
     assert await device.running == 0
     await restart(device)
-    assert not await device.train("a", 1, noise='{"unit": "Member"}')
+    assert not await device.train("a", 1, noise=UNBOUNDED)
     assert await device.running == 0

@@ -262,7 +262,7 @@ class TrainingMember(Member):
         try:
             self._protection.join(welcome.job_uid)
             digests = await self._preflight(link, welcome)
-            await self._code.join(welcome, self._protection.noise)
+            await self._code.join(welcome, self._protection.noise, secret_seeds=self._protection.has_secret_seeds)
             # The model of the preflight is still in the buffer, so round 1 need not fetch it again.
             self._code.transfer.held, self._code.transfer.sha256 = digests
         except LayoutError as error:

@@ -34,7 +34,7 @@ from umbel.common.contracts.script_command import STAND_IN, ScriptCommand
 from umbel.errors import UmbelError
 from umbel.privacy.count_copies import CountCopies, JobCopy
 from umbel.privacy.noise import Noise
-from umbel.privacy.participation_count import ParticipationCount, TaskId
+from umbel.privacy.participation_count import ParticipationCount, TaskCosts, TaskId
 from umbel.privacy.sent_evaluation import SentEvaluation
 from umbel.privacy.stored_budget import StoredBudget
 from umbel.privacy.terms import JobTerms
@@ -99,7 +99,7 @@ class Protection:
         self._sent: sent_rounds.SentRounds | None = None
         self._budget: StoredBudget | None = None
         self._participations: ParticipationCount | None = None
-        self._max_participations = 0
+        self._costs = TaskCosts(1, 1, bound=0)
         self._charged_work: dict[str, TaskWork] = {}  # the latest training and the latest evaluation
         self._sent_evaluation: SentEvaluation | None = None
         self._upload_note: UploadNote | None = None
@@ -132,6 +132,10 @@ class Protection:
     def has_budget(self) -> bool:
         """Whether the silo has approved differential privacy, of any unit."""
         return self._terms is not None and self._terms.noise is not None
+
+    @property
+    def has_secret_seeds(self) -> bool:
+        return self._terms is not None and self._terms.has_secret_seeds
 
     @property
     def hides_rows(self) -> bool:
@@ -182,17 +186,18 @@ class Protection:
         return self._participations is not None
 
     def adopt_bound(self, welcome: pb.Welcome) -> int:
-        """Holds the device to the job's maxParticipations, if it has any. Returns how many are left, for Declare.
+        """Holds the device to the budget for which the server adds noise. Returns Declare's ``participations_left``.
 
         This needs no approved terms: the server adds the noise, so it is trusted anyway. Raises CountUnusable.
         """
         noise = json.loads(welcome.noise_json or "{}")
-        if "max_participations" not in noise:
+        is_bounded = "max_participations" in noise
+        if not is_bounded and (noise.get("unit") != "Member" or self._charge_job is None):
             return 0
-        self._max_participations = noise["max_participations"]
+        self._costs = TaskCosts.of(noise)
         if self._participations is None:
             self._participations = ParticipationCount(self._device_state, welcome.job_uid, self._job_copy())
-        return self._participations.remaining(self._max_participations)
+        return self._participations.remaining(self._costs.bound) if is_bounded else 0
 
     def open_upload_note(self, welcome: pb.Welcome) -> None:
         if HOLDS_UPDATES in welcome.features and self._upload_note is None:
@@ -250,12 +255,13 @@ class Protection:
     def _count_participation(self, running: RunningTask, count: ParticipationCount) -> Reply | None:
         """Returns None on success, and else a Decline."""
         task = running.task
+        cost = self._costs.training if task.phase == pb.TRAIN else self._costs.evaluation
         try:
-            if count.charge(TaskId(task.epoch, task.phase, task.round, task.attempt), self._max_participations):
+            if count.charge(TaskId(task.epoch, task.phase, task.round, task.attempt), self._costs.bound, cost):
                 return None
         except OSError as error:
             return self._decline_uncharged(running, error)
-        log.info("round %d: declined, as this device has reached the job's maxParticipations", task.round)
+        log.info("round %d: declined, as this device has spent its privacy budget for the job", task.round)
         return running.declined(pb.DECLINE_BUDGET_SPENT)
 
     def _charge(self, running: RunningTask, budget: StoredBudget) -> Reply | None:

@@ -80,6 +80,7 @@ class RunningTask:
     reply: Reply | None = None
     closed: bool = False
     sent: bool = False
+    may_have_arrived: bool = False  # the last byte of a result has been handed to a connection
     answered: bool = False  # the server has given its final answer to the reply
     compressed: list[memoryview] | None = None
     masked: Callable[[], Iterator[memoryview]] | None = None  # yields the update under secure aggregation

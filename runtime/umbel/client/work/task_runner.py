@@ -119,9 +119,14 @@ class TaskRunner:
             self._close_and_keep_work(running, keep_running=message.repeats)
 
     def check_epoch(self, epoch: int) -> None:
-        """Closes the current task if the server has been started again since it gave that task."""
+        """At a new session, closes the current task if the server has been started again since it gave that task.
+
+        A server that has lost its state has the same epoch. So a device sends no result again that may be in a sum.
+        """
         running = self._running
-        if running is not None and running.task.epoch != epoch:
+        if running is None:
+            return
+        if running.task.epoch != epoch or (running.may_have_arrived and self._protection.counts_participations):
             # Servers of pools name no timeout. They do not wait for this silo's work either.
             self._close_and_keep_work(running, keep_running=running.task.timeout_seconds > 0)
 

@@ -135,6 +135,8 @@ class TaskTransfers:
         backoff = self._backoff()
         while not running.closed:
             link = await self._link.get()
+            if running.closed:  # by the new session's Welcome
+                return
             before = self._transferred(running)
             try:
                 if await exchange(link):
@@ -180,6 +182,7 @@ class TaskTransfers:
                 self.upload_time.missed(clock() - began)
             running.upload_began = began if ack.code == pb.TRY_AGAIN else None
         else:
+            running.may_have_arrived = True
             ack = await link.connection.put_evaluation(reply)
         if ack.code == pb.ACCEPTED:
             self._accepted(running)
@@ -234,6 +237,7 @@ class TaskTransfers:
             bytes_left -= frame.nbytes
             if stored is not None and bytes_left <= 0:
                 await stored.wait()
+            running.may_have_arrived |= bytes_left <= 0
             yield frame
         running.sent = True
 
