@@ -132,7 +132,7 @@ def test_the_note_names_a_small_silo_as_the_cause_of_rounding():
 
 def test_the_norm_of_an_update_has_three_digits():
     """Like a loss, it is a sum over patients whose digits could tell their outcomes."""
-    exact, published = (Study(total=1, privacy={"minExamples": count}).history[-1]["updateNorm"] for count in (1, 11))
+    exact, published = (Study(total=2, privacy={"minExamples": count}).history[-1]["updateNorm"] for count in (1, 11))
     assert published == float(f"{exact:.3g}") != exact
 
 
