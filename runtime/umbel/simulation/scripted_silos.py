@@ -35,7 +35,7 @@ class ScriptedSilos(OneByOne):
         app.started_by = StartedBy.SIMULATION
         app.simulated_silos = [silo.name for silo in plan.job.spec.silos]
         app.keeps_best = plan.job.spec.model.keep is not None
-        app.dp_sgd = job.noise and make_dp_sgd_settings(job.noise, job.ranges)
+        app.dp_sgd = make_dp_sgd_settings(job.noise, job.ranges) if job.noise else None
         has_masks = plan.job.spec.privacy.secure_aggregation is not None and not plan.baseline
         super().__init__(app, plan, replace(job, has_masks=has_masks))
         self._own: dict[str, Mapping[str, float]] = {}  # the last value of each metric, by silo

@@ -510,7 +510,7 @@ class ScriptClient(Client):
             checkpoints=self._checkpoint_folder(ctx),
             resumed=saved,
             shared=self.shared if folder else None,
-            privacy=self.dp_sgd and ScriptPrivacy(self.dp_sgd, ctx.silo, ctx.seed),
+            privacy=ScriptPrivacy(self.dp_sgd, ctx.silo, ctx.seed) if self.dp_sgd else None,
         )
         return ScriptProcess(start, folder)
 

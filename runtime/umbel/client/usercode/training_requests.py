@@ -84,7 +84,7 @@ class TrainingRequests:
         files = None if self._place.rank else ClientFiles(self._info.state, job.uid)
         buffers = self._shared.buffers(job)
         if isinstance(self._app, ScriptClient):
-            self._app.dp_sgd = job.noise and make_dp_sgd_settings(job.noise, job.ranges)
+            self._app.dp_sgd = make_dp_sgd_settings(job.noise, job.ranges) if job.noise else None
             self._app.shared = SharedModel(self._shared.working, job.model)
             if self._place.rank and not job.whole_replies:  # it makes no update, and gets the model with every task
                 buffers = buffers._replace(working=buffers.broadcast)
