@@ -34,7 +34,7 @@ def test_under_umbel_run(journey: Journey, tmp_path: Path) -> None:
 @pytest.mark.parametrize("name", PLACES)
 def test_a_trainer_with_differential_privacy(name: str, tmp_path: Path) -> None:
     with processes() as started:
-        private.travel(PLACES[name](started, tmp_path, SILOS[-2:]), kills=name == "run")
+        private.travel(PLACES[name](started, tmp_path, SILOS[-3:]), kills=name == "run")
 
 
 @pytest.mark.parametrize(("name", "job"), [pair for pair in REFUSED if pair[0] in PLACES])
