@@ -1,11 +1,13 @@
 """Umbel's DP-SGD against plain Opacus.
 
-    python benchmarks/dp_sgd.py [--only steps|ghost|noise|accuracy|backbone]
+    python benchmarks/dp_sgd.py [--only steps|ghost|noise|accuracy|lora|backbone|language]
 
 ``steps``: CPU time of a step, on one thread. ``ghost``: the same for an MLP of 2 million weights, against Opacus's
 ghost clipping. ``accuracy``: one silo's accuracy on the digits at equal ε, as a mean over seeds. ``backbone``: a new
 head on a frozen, pretrained ResNet-18; it runs only if asked for, needs timm, and downloads the weights.
 ``noise``: CPU time of secret noise, and the part of it that stays on the host if a GPU does the transform.
+``lora``: CPU time and memory of a private `Trainer`'s step on texts. ``language``: a language model's held-out loss at
+each ε; it runs only if asked for, and downloads the weights.
 """
 
 from __future__ import annotations
@@ -207,14 +209,27 @@ def backbone() -> None:
     print(f"ResNet-18, epsilon 8, 5 epochs: {right(resnet(), images[held], y[held], weights):.1f} %")
 
 
+def lora() -> None:
+    import private_lora  # the other parts start faster without transformers
+
+    private_lora.run()
+
+
+def language() -> None:
+    import private_language
+
+    private_language.run()
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--only", choices=["steps", "ghost", "noise", "accuracy", "backbone"])
+    usual, on_request = (steps, ghost, noise, accuracy, lora), (backbone, language)
+    parser.add_argument("--only", choices=[part.__name__ for part in usual + on_request])
     only = parser.parse_args().only
     torch.set_num_threads(1)
     warnings.simplefilter("ignore", UserWarning)  # Opacus warns of its random numbers and its hooks
-    for part in (steps, ghost, noise, accuracy, backbone):
-        if only == part.__name__ or (only is None and part is not backbone):
+    for part in usual + on_request:
+        if only == part.__name__ or (only is None and part in usual):
             part()
 
 
