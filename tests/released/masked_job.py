@@ -39,10 +39,6 @@ class Masked(Federation):
         terms = () if name == "server" else ("--privacy", self._clients / "job.yaml")
         super()._start(name, *options, *terms)
 
-    def restart(self, silo: str) -> None:
-        self._started[silo].wait()
-        self._start_silo(silo)
-
     def wait_for(self, silo: str, text: str) -> None:
         harness.wait_for(lambda: text in (self._folder / f"{silo}.log").read_text(), f"{silo} to say: {text}")
 

@@ -231,7 +231,6 @@ def client_command(
     options = ClientOptions(
         place=where,
         rank_host=rank_host,
-        old_encoding=False,
         reports=reports,
         token=token,
         stop_seconds=stop_seconds,

@@ -74,7 +74,6 @@ class ClientOptions(NamedTuple):
     stop_seconds: float
     guard: EligibilityGuard | None
     rest: Rest
-    old_encoding: bool
     local_ranks: int
     weight: int
     pause_after: float | None = None

@@ -93,7 +93,7 @@ class Context:
             `Client.fit` is never called.
         seed: ``spec.seed``, or 0 if it is not set. It is public, so never draw noise from it.
         round: The current round, from 1. It is 0 outside a round.
-        rounds: The job's total number of rounds. It is 0 outside a round, and if an older server does not send it.
+        rounds: The job's total number of rounds. It is 0 outside a round.
         state: Arrays by name that this silo keeps. What `fit` leaves here takes effect once the server has committed a
             round with its update. Other methods get a copy.
         state_dir: A folder that survives a restart of the silo's process. It is None at the server.

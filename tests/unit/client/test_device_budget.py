@@ -47,7 +47,7 @@ class Device:
         setup = ClientSetup("app:app", "device", str(self._state), is_device=True)
         limit = math.inf if jobs == "all" else int(jobs) if jobs else None
         rest, gate = Rest(self._state, "hub"), Gate(every=TICK)
-        options = client_run.ClientOptions(ALONE, "", [], None, 1, None, rest, False, 1, 0, gate=gate, jobs=limit)
+        options = client_run.ClientOptions(ALONE, "", [], None, 1, None, rest, 1, 0, gate=gate, jobs=limit)
         if jobs:
             work = client_run._take_part_in_jobs(setup, self.hub.connect, None, options)
         else:

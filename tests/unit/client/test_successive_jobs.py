@@ -51,7 +51,7 @@ def run_device(tmp_path, monkeypatch):
         monkeypatch.setattr(client_run, "Process", partial(Process, start=in_a_thread(app or OneTensor())))
         setup = ClientSetup("app:app", "device", str(tmp_path), is_device=True)
         rest, gate = Rest(tmp_path, "hub"), Gate(every=TICK)
-        options = client_run.ClientOptions(ALONE, "", [], None, 1, None, rest, False, 1, 0, gate=gate, jobs=jobs)
+        options = client_run.ClientOptions(ALONE, "", [], None, 1, None, rest, 1, 0, gate=gate, jobs=jobs)
         running = asyncio.create_task(client_run._take_part_in_jobs(setup, hub.connect, None, options))
         try:
             async with asyncio.timeout(60):

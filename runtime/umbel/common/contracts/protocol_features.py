@@ -1,4 +1,4 @@
-"""The features of the protocol, each with its first release and its meaning.
+"""The features of the protocol, each with its meaning.
 
 A feature is a word in a client's Hello or in the server's Welcome. It lets the protocol grow without a new version: a
 party relies on a feature only if the other side has listed it. This module is not in `umbel.wire`, because the layers
@@ -9,78 +9,78 @@ from typing import Final
 
 # ---- In Hello: what a client can do
 
-# Since 0.1.0. It supports models in float16 and bfloat16.
+# It supports models in float16 and bfloat16.
 HALF_PRECISION: Final = "half-precision"
-# Since 0.1.0. It can decode a compressed model.
+# It can decode a compressed model.
 ENCODED_MODELS: Final = "encoded-models"
-# Since 0.2.0. It knows the codec of this name.
+# It knows the codec of this name.
 INT8_TENSORS: Final = "int8-tensors"
-# Since 0.4.0. It knows the codec of this name, for updates and for models.
+# It knows the codec of this name, for updates and for models.
 INT4: Final = "int4"
-# Since 0.2.0. It runs an algorithm's client-side logic.
+# It runs an algorithm's client-side logic.
 ALGORITHMS: Final = "algorithms"
-# Since 0.6.0. Its script's trainer can validate the model before round 1.
+# Its script's trainer can validate the model before round 1.
 INITIAL_VALIDATION: Final = "initial-validation"
-# Since 0.6.0. It limits how often it takes part; see `umbel.privacy.participation_count`.
+# It limits how often it takes part; see `umbel.privacy.participation_count`.
 COUNTS_PARTICIPATIONS: Final = "counts-participations"
-# Since 0.6.0. It runs without the job's image, and asks for the digests of the server's code.
+# It runs without the job's image, and asks for the digests of the server's code.
 COMPARES_CODE: Final = "compares_code"
-# Since 0.2.0. Its silo has approved differential privacy for examples or persons.
+# Its silo has approved differential privacy for examples or persons.
 EXAMPLE_PRIVACY: Final = "example-privacy"
-# Since 0.4.0. It takes part in the masked count of metrics; see `umbel.secure_aggregation.census`.
+# It takes part in the masked count of metrics; see `umbel.secure_aggregation.census`.
 CENSUS: Final = "metric-census"
-# Since 0.7.0. Under DP-SGD it answers a repeated task with the same noisy result; see `umbel.rounds.budget`.
+# Under DP-SGD it answers a repeated task with the same noisy result; see `umbel.rounds.budget`.
 FREE_REPEATS: Final = "free-repeats"
-# Since 0.7.0. It can keep its working directory with its state; see `umbel.common.contracts.kept_files`.
+# It can keep its working directory with its state; see `umbel.common.contracts.kept_files`.
 KEEPS_FILES: Final = "keeps-files"
-# Since 0.10.0. It only asks which job this is, so Welcome needs nothing but the job's uid.
+# It only asks which job this is, so Welcome needs nothing but the job's uid.
 JOB_UID_ONLY: Final = "job-uid-only"
 
 # ---- In Welcome: what the server does
 
-# Since 0.2.0. It takes buffers as values, and not as differences.
+# It takes buffers as values, and not as differences.
 BUFFER_VALUES: Final = "buffer-values"
-# Since 0.1.0. It takes updates that are compressed by Zstandard.
+# It takes updates that are compressed by Zstandard.
 ZSTD: Final = "zstd"
-# Since 0.4.0. It changes the model only by 4-bit differences.
+# It changes the model only by 4-bit differences.
 MODEL_DIFFERENCES: Final = "model-differences"
-# Since 0.4.0. It compares the silos' columns; see `umbel.core.columns`. Also a key of a model's metadata.
+# It compares the silos' columns; see `umbel.core.columns`. Also a key of a model's metadata.
 COLUMNS: Final = "agreed-columns"
-# Since 0.3.0. It keeps updates on its disk, encrypted.
+# It keeps updates on its disk, encrypted.
 ENCRYPTED_SPOOL: Final = "encrypted-spool"
-# Since 0.3.0. It uses the weight that a silo's administrator has set, in place of the number of examples. A server that
+# It uses the weight that a silo's administrator has set, in place of the number of examples. A server that
 # ignored such a weight would silently give another model. So a client that has one joins only if Welcome lists this
 # feature or the next.
 SITE_WEIGHTS: Final = "site-weights"
-# Since 0.3.0. The job sets all weights, and takes precedence over a silo's own.
+# The job sets all weights, and takes precedence over a silo's own.
 FIXED_WEIGHTS: Final = "fixed-weights"
-# Since 0.7.0. It may hold a device's update for the next noisy sum; see `umbel.privacy.upload_note`.
+# It may hold a device's update for the next noisy sum; see `umbel.privacy.upload_note`.
 HOLDS_UPDATES: Final = "holds-updates"
-# Since 0.10.0. In an evaluation job, it takes the variance of a concordance index, and the difference of two.
+# In an evaluation job, it takes the variance of a concordance index, and the difference of two.
 CONCORDANCE_VARIANCE: Final = "concordance-variance"
 # Since 0.11.0. The job has no spec.seed, so a silo should train and evaluate with a secret in place of Welcome's seed.
 SECRET_SEEDS: Final = "secret-seeds"
 
 # ---- In both
 
-# Since 0.2.0. The session carries a program's questions and answers.
+# The session carries a program's questions and answers.
 QUESTIONS: Final = "questions"
-# Since 0.4.0. The silo consents to results by silo, and the server publishes them.
+# The silo consents to results by silo, and the server publishes them.
 BY_SILO: Final = "results-by-silo"
-# Since 0.2.0. Results are masked. A client lists this only if its silo has approved it.
+# Results are masked. A client lists this only if its silo has approved it.
 SECURE_AGGREGATION: Final = "secure-aggregation"
-# Since 0.3.0. Masked numbers have carries; see `umbel.secure_aggregation.carries`.
+# Masked numbers have carries; see `umbel.secure_aggregation.carries`.
 CARRIES: Final = "masks-with-carries"
-# Since 0.5.0. It is followed by the rule for scaling a masked update; see `umbel.secure_aggregation.scaling_rule`.
+# It is followed by the rule for scaling a masked update; see `umbel.secure_aggregation.scaling_rule`.
 SCALING_PREFIX: Final = "scaling:"
-# Since 0.5.0. The rule of a client that only asks which job this is.
+# A client of 0.10 sends it in place of JOB_UID_ONLY, if it has the final model of a job.
 NO_SCALING: Final = "scaling:none"
-# Since 0.9.0. In Hello, the client supports subgroups and masks in an evaluation job. In Welcome, this is an evaluation
+# In Hello, the client supports subgroups and masks in an evaluation job. In Welcome, this is an evaluation
 # job, whose server takes the squares of a mean's values.
 EVALUATION_JOB: Final = "evaluation-job"
-# Since 0.10.0. A client that was told to end says so, and gets no further task.
+# A client that was told to end says so, and gets no further task.
 LEAVING: Final = "leaving"
-# Since 0.10.0. In Hello, the client would exit while it is idle. In Welcome, it is started again when there is work.
+# In Hello, the client would exit while it is idle. In Welcome, it is started again when there is work.
 PAUSING: Final = "pausing"
 # Since 0.11.0. The same for a pause only while the job has long been without its quorum.
 PAUSING_IF_STALLED: Final = "pausing-if-stalled"
