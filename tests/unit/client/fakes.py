@@ -60,6 +60,7 @@ class FakeServer:
         self.answering = asyncio.Event()  # while it is cleared, answers to uploads wait
         self.answering.set()
         self.loses_answers = False  # an update arrives, and the connection breaks before its answer
+        self.receipts: dict[int, int] = {}  # of each round's last accepted update
         self.fetches = 0
         self.sent = bytearray()  # every byte of every upload and control message
         self.dial_faults: list[TransportError] = []
@@ -90,8 +91,13 @@ class FakeServer:
             )
         )
 
+    def committed(self, version: int) -> pb.Committed:
+        round_ = max((it for it in self.receipts if it <= version), default=0)
+        return pb.Committed(receipt=self.receipts.get(round_, 0), round=round_)
+
     def task(self, round_: int, *, phase: int = pb.TRAIN, attempt: int = 1, **more: object) -> pb.ServerMessage:
         fields = {"seconds_left": 3600.0, "grace_seconds": 1.0, "accepts_partial": True, "strategy": "FedAvg"} | more
+        fields.setdefault("committed", self.committed(round_ - (phase == pb.TRAIN)))
         return pb.ServerMessage(
             task=pb.Task(
                 phase=phase,
@@ -106,7 +112,13 @@ class FakeServer:
 
     def finished(self) -> pb.ServerMessage:
         return pb.ServerMessage(
-            finished=pb.Finished(outcome="Complete", has_model=True, model_version=9, model_digest=self.digest)
+            finished=pb.Finished(
+                outcome="Complete",
+                has_model=True,
+                model_version=9,
+                model_digest=self.digest,
+                committed=self.committed(9),
+            )
         )
 
     async def joined(self) -> FakeSession:
@@ -184,6 +196,8 @@ class FakeConnection:
         answer = self._server.answers.pop(0) if self._server.answers else ACCEPTED
         if isinstance(answer, TransportError):
             raise answer
+        if answer.code == pb.ACCEPTED and header.receipt:
+            self._server.receipts[header.round] = header.receipt
         flat = self._server.up.empty()
         flat[:] = np.frombuffer(received, np.uint8)
         self._server.updates.put_nowait((header, self._server.up.views(flat)))

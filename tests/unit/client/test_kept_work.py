@@ -120,9 +120,9 @@ async def test_a_finished_update_is_sent_again_with_its_receipt(server, tmp_path
     app = Counting()
     async with running(app, server, tmp_path):
         session = await server.joined()
-        session.say(server.task(1, committed={}, **timeout_field))
+        session.say(server.task(1, **timeout_field))
         first, _ = await server.updates.get()
-        (await restart(server, session)).say(server.task(1, attempt=2, committed={}, **timeout_field))
+        (await restart(server, session)).say(server.task(1, attempt=2, **timeout_field))
         second, update = await server.updates.get()
     assert (second.epoch, second.attempt, app.fits) == (2, 2, 1)
     assert second.receipt == first.receipt != 0

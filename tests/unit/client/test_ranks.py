@@ -208,8 +208,7 @@ async def test_private_parameters_reach_every_rank(tmp_path: Path) -> None:
 
     async with ranks(Private(), 2, tmp_path) as made:
         made.server.local = ("head",)
-        await made.perform()
-        made.server.task(5)
+        made.server.receipts[4] = (await made.perform()).receipt
         await made.code.perform(RunningTask(made.server.task(5).task, deadline=0))
     assert seen == {(4, 0): [0, 1, 2], (4, 1): [0, 1, 2], (5, 0): [1, 2, 3], (5, 1): [1, 2, 3]}
 

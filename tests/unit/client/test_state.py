@@ -15,7 +15,7 @@ from umbel.core import silo_state
 from umbel.script.messages import Checkpoint
 
 
-def train(folder: Path, round_: int, receipt: int | None, attempt: int = 1, best: int | None = None) -> tuple[int, int]:
+def train(folder: Path, round_: int, receipt: int, attempt: int = 1, best: int | None = None) -> tuple[int, int]:
     """Counts one up. Returns the count that the training began with, and its receipt."""
     files = ClientFiles(folder, "uid")
     said = {"receipt": receipt, "committed_round": round_ - 1, "best_round": best}
@@ -46,16 +46,14 @@ def test_the_state_goes_back_with_a_server_that_has_lost_a_checkpoint(tmp_path):
 
 @pytest.mark.parametrize(("closing_round", "expected"), [(2, 2), (0, 1)], ids=["closed", "continued"])
 def test_a_script_trains_on_from_the_state_before_its_closing_round(tmp_path, closing_round, expected):
+    files = ClientFiles(tmp_path, "uid")
     for round_ in (1, 2):
         reference = checkpoints.reference_to(Checkpoint(Path("folder"), closing=round_ == 2), round_, 0)
         state = {silo_state.USER + checkpoints.REFERENCE: reference, "h": np.array(round_)}
-        ClientFiles(tmp_path, "uid").propose(TaskRequest(True, round_), state)
+        receipt = files.propose(TaskRequest(True, round_), state)
+        files.state_for(TaskRequest(False, round_, receipt=receipt, committed_round=round_))
     task = TaskRequest(True, 3, receipt=0, closing_round=closing_round)
     assert ClientFiles(tmp_path, "uid").state_for(task)["h"] == expected
-
-
-def test_with_an_older_server_the_last_training_of_a_round_counts(tmp_path):
-    assert [train(tmp_path, round_, None) for round_ in (1, 1, 2, 3)] == [(0, 0), (0, 0), (1, 0), (2, 0)]
 
 
 def test_two_generations_are_kept_and_that_of_the_best_model(tmp_path):

@@ -73,8 +73,7 @@ class TaskRequest:
     Attributes:
         training_loss: Whether to first evaluate the received model on the training data.
         token: Stays the same each time the task is repeated.
-        receipt: From the protocol's ``Committed``, like ``committed_round`` and ``best_round``. None from an older
-            server, which sends no receipt.
+        receipt: From the protocol's ``Committed``, like ``committed_round`` and ``best_round``.
     """
 
     train: bool
@@ -86,7 +85,7 @@ class TaskRequest:
     rounds: int = 0
     buffer_values: bool = False
     token: str = ""
-    receipt: int | None = None
+    receipt: int = 0
     committed_round: int = 0
     best_round: int | None = None
     steps: int = 0  # if not 0, the training stops after so many

@@ -141,8 +141,6 @@ def ending(finished: pb.Finished) -> TaskRequest:
 
 
 def _committed(message: pb.Task | pb.Finished) -> dict[str, Any]:
-    if not message.HasField("committed"):
-        return {}
     committed = message.committed
     best = committed.best_round if committed.HasField("best_round") else None
     return {

@@ -199,7 +199,7 @@ class ClientFiles:
 
     def receipt_for(self, task: TaskRequest, state: State) -> int:
         """Returns the receipt for the update of a training that has left this state; 0 if it needs none."""
-        if task.receipt is None or (self.is_new and not state):
+        if self.is_new and not state:
             return 0
         # If a new process repeats a task, the update of the old one may still arrive. Either counts for this state.
         return self.receipt if self._pending == task.token else 1 + secrets.randbelow(2**53 - 1)
@@ -210,9 +210,6 @@ class ClientFiles:
             if not state:
                 return 0
             self.begin({})
-        if task.receipt is None:  # an older server does not say what it has committed
-            self._keep_generation(task.round, state)
-            return 0
         receipt = receipt or self.receipt_for(task, state)
         metadata = {"job_uid": self._uid, "receipt": str(receipt), "task": task.token}
         if self._pending != task.token:  # it will never count, and may take the room that this one needs
