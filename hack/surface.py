@@ -53,10 +53,10 @@ PATHS = {
     "manifest.built": "Job",
     "manifest.strategies": "BUILT_IN",
     "partition": "dirichlet iid",
+    "tensors.layout": "Layout",
     "wire.credentials": "Credentials",
-    "wire.grpc_transport": "GrpcTransport",
-    "wire.http_transport": "HttpTransport",
-    "wire.layout": "Layout",
+    "wire.grpc.transport": "GrpcTransport",
+    "wire.http.transport": "HttpTransport",
     "wire.transport": "Connection Limits Listener Refusal Service Transport TransportError",
     # These are only looked for, since importing them would import their frameworks.
     **dict.fromkeys(("jax", "keras", "sklearn", "torch"), ""),
