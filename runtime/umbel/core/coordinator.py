@@ -14,6 +14,7 @@ the engine's state at that moment, because the engine may go on before the step'
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Any, TypeVar
 
@@ -336,7 +337,7 @@ class Coordinator:
             raise AssertionError("the sum holds other updates than the round")
         if not result.finite:
             return await self._roll_back(action, reasons.NOT_FINITE if result.readable else reasons.CHECKPOINT_FAILED)
-        self.recorder.commit(record, result, listed=self.engine.trainers)
+        self.recorder.commit(record, result, listed=max(self.engine.trainers, self.engine.listed_trainers))
         record.restored_round = engine.get("restored_round", 0)
         if engine.get("closing_round") == action.round:
             self.recorder.note_closing(record, result)
@@ -367,6 +368,8 @@ class Coordinator:
         host = self._host
         recorder = self.recorder
         record = recorder.record_of(action.round, host.clock(), host.date())
+        if not self.model.simulated:  # a simulation chooses its own evaluators
+            action = replace(action, missing=max(action.missing, self.engine.listed_trainers - action.silos))
         released = recorder.close_evaluation(record, action)
         new_best = recorder.describe_if_best(released.values, action.comparison)
         if new_best and not action.is_initial:

@@ -55,12 +55,18 @@ EDIT_BOUNDS = {
     "activeDeadlineSeconds": _bounds(Spec, "active_deadline_seconds"),
     "updates": _bounds(Rounds, "updates"),
     "quorum": _bounds(Rounds, "quorum"),
+    "trainingSilos": (0, _bounds(Rounds, "updates")[1]),
     "timeoutSeconds": _bounds(Rounds, "timeout_seconds"),
     "graceSeconds": (0, _bounds(Rounds, "timeout_seconds")[1]),
     "gatherSeconds": _bounds(Rounds, "gather_seconds"),
     "evaluationTimeoutSeconds": _bounds(Evaluation, "timeout_seconds"),
     **dict.fromkeys(PRESENCE, (0, 1)),
 }
+
+
+def count_training_silos(spec: Spec) -> int:
+    """Returns the value of the edit ``trainingSilos``."""
+    return len(spec.silos) - len(spec.test_silos)
 
 
 def presence(rounds: Rounds) -> dict[str, int]:

@@ -143,6 +143,11 @@ class Engine:
         return self._state.membership.quorum_member_count()
 
     @property
+    def listed_trainers(self) -> int:
+        """The number of training silos in spec.silos. One that is suspended, or has not approved, is no member."""
+        return self._state.settings.training_silos
+
+    @property
     def closing_round(self) -> int:
         """The scripts' closing round once it is committed; otherwise 0."""
         saved = self._state.saved

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from umbel.common.contracts.absence_timeout import patience_seconds
 from umbel.job import FederatedJob
-from umbel.manifest.changes import presence
+from umbel.manifest.changes import count_training_silos, presence
 from umbel.manifest.fields.rounds import DAY, EVALUATION_SECONDS, GATHER_SECONDS
 from umbel.manifest.resolve import least_quorum, may_extend, usual_updates
 from umbel.privacy.terms import noise_of
@@ -44,6 +44,7 @@ class RoundSettings:
             "total": float(rounds.total),
             "updates": float(rounds.updates or 0),
             "quorum": float(rounds.quorum),
+            "trainingSilos": float(count_training_silos(spec)),
             "activeDeadlineSeconds": float(spec.active_deadline_seconds),
             "timeoutSeconds": float(rounds.timeout_seconds),
             "graceSeconds": float(rounds.grace_seconds),
@@ -89,6 +90,7 @@ class RoundSettings:
         """Set the values that may be edited. No edit, not even a stored one, goes below the least quorum."""
         self.quorum = max(int(self._value("quorum")), self.least_quorum)
         self.has_quorum = bool(self._value("hasQuorum"))
+        self.training_silos = int(self._value("trainingSilos"))
         self.total = int(self._value("total"))
         self.active_deadline = self._value("activeDeadlineSeconds")
         self.suspended = bool(self._value("suspend"))

@@ -21,7 +21,8 @@ from umbel.server.telemetry.publication import Publication
 
 STAY_SECONDS = 60.0  # how long one request to stay holds; an operator repeats it with each reading of the status
 # The field that was edited, by the name of the number that changed.
-EDITED_FIELDS = {name: name for name in EDIT_BOUNDS} | {"updates": "silos", "quorum": "silos"} | PRESENCE
+EDITED_FIELDS = {name: name for name in EDIT_BOUNDS} | PRESENCE
+EDITED_FIELDS |= dict.fromkeys(("updates", "quorum", "trainingSilos"), "silos")
 
 
 class ControlledEngine(Protocol):

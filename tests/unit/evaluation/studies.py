@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections import deque
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any
 
 import numpy as np
@@ -38,6 +38,7 @@ class Study:
     Args:
         absent: The rounds and silos that neither train nor evaluate.
         restarts: The rounds after whose release the server starts again from its saved state.
+        events: What the operator tells the server after the release of a round, or for 0 at the start.
         fails_after: The round after whose release the job fails.
         alter: Changes a silo's evaluated metrics in place.
     """
@@ -49,6 +50,7 @@ class Study:
         total: int = 4,
         absent: Collection[tuple[int, str]] = (),
         restarts: Collection[int] = (),
+        events: Mapping[int, Sequence[ev.Event]] | None = None,
         fails_after: int = 0,
         alter: Callable[[str, dict[str, float]], object] = lambda silo, values: None,
         stop_when: Mapping[str, Any] | None = None,
@@ -61,6 +63,7 @@ class Study:
         self.features = {silo: random.normal(size=random.integers(150, 300)) for silo in ROLES}
         self.ill = {silo: random.random(len(x)) < expit(x - 0.5) for silo, x in self.features.items()}
         self._absent, self._restarts, self._fails_after, self._alter = absent, set(restarts), fails_after, alter
+        self._events = dict(events or {})
         self.history: list[dict[str, Any]] = []
         self.results: list[Mapping[str, Any]] = []
         self.models = [LAYOUT.empty()]
@@ -103,6 +106,9 @@ class Study:
         elif released in self._restarts:
             self._restarts.remove(released)
             self._start_server()
+        elif released in self._events:
+            for event in self._events.pop(released):
+                self.core.handle(event)
         elif 0 < self._fails_after == released:
             self._fails_after = 0
             self.core.handle(ev.CannotContinue("StrategyFailed", "the strategy has raised"))

@@ -26,11 +26,12 @@ from umbel.provenance.origin import RUN, start_origin
 from umbel.provenance.record import build_record, parse_history
 from umbel.report.models import tabulate_models
 from umbel.report.page import render
+from umbel.rounds import events as ev
 from umbel.runner import progress, status
 from umbel.server.tracking.tracker import list_final_points
 
 from .releasing import make_job, release, release_rounds, report_of
-from .studies import TEST_SILOS, TRAINING_SILOS, Study
+from .studies import ROLES, TEST_SILOS, TRAINING_SILOS, Study
 
 ALL_METRICS = {"loss", "auc", "recall", "mae"}
 KEEP = {"keep": {"metric": "auc"}}
@@ -107,6 +108,21 @@ def test_the_gate_changes_neither_the_model_nor_the_stop_nor_the_best_round(rest
     assert [model.tobytes() for model in gated.models] == [model.tobytes() for model in exact.models]
     assert [record["best"] for record in gated.history] == [record["best"] for record in exact.history]
     assert gated.board.describe_best()["value"] == round(exact.board.describe_best()["value"], 3)
+
+
+def test_a_listed_silo_that_has_not_approved_the_job_or_is_suspended_is_missing():
+    without, everybody = ev.MembersChanged(frozenset(ROLES) - {"a"}), ev.MembersChanged(frozenset(ROLES))
+    first, *_, last = Study(total=4, events={0: [without], 1: [everybody]}).published
+    assert (first["evaluate"].keys(), first["train"].keys(), first["examples"]) == ({"loss"}, {"loss"}, None)
+    assert first["evaluation"] == {"silos": 3, "missing": 1}
+    assert last["evaluate"].keys() == ALL_METRICS
+
+
+def test_a_silo_that_was_removed_from_the_list_is_not_missing():
+    removal = [ev.SettingsEdited({"trainingSilos": 3}), ev.MembersChanged(frozenset(ROLES) - {"a"})]
+    (record,) = Study(total=1, events={0: removal}).history
+    assert (record["evaluate"].keys(), record["evaluation"]["missing"]) == (ALL_METRICS, 0)
+    assert record["train"].keys() == {"loss", "mae"}
 
 
 def test_neither_the_best_model_nor_a_message_quotes_a_withheld_value():

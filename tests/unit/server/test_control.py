@@ -31,7 +31,7 @@ def test_every_number_that_may_change_reaches_the_engine() -> None:
     assert play.phase == "Gathering"
     values = {"total": 7, "updates": 3, "quorum": 3, "activeDeadlineSeconds": 50}
     values |= {"timeoutSeconds": 70, "graceSeconds": 2.5, "gatherSeconds": 5, "evaluationTimeoutSeconds": 9}
-    values |= {"hasTimeout": 1, "hasQuorum": 1}
+    values |= {"hasTimeout": 1, "hasQuorum": 1, "trainingSilos": 3}
     assert values.keys() == EDIT_BOUNDS.keys()
     control_of(play, lines).apply_edits(values)
     assert play.phase == "Training"
@@ -39,7 +39,8 @@ def test_every_number_that_may_change_reaches_the_engine() -> None:
     assert (play.done[-2].seconds_left, play.done[-2].grace_seconds) == (70, 2.5)
     assert [action.reason for action in play.wait(50) if isinstance(action, do.Finish)] == ["DeadlineExceeded"]
     edited = [json.loads(line)["what"] for line in lines.getvalue().splitlines()]
-    assert sorted(edited) == sorted({"silos", *values} - {"updates", "quorum", "hasTimeout", "hasQuorum"})
+    derived = {"updates", "quorum", "trainingSilos", "hasTimeout", "hasQuorum"}
+    assert sorted(edited) == sorted({"silos", *values} - derived)
 
 
 def test_a_quorum_below_the_privacy_threshold_is_refused_with_the_whole_request() -> None:

@@ -57,6 +57,7 @@ def test_new_timeouts_reach_the_server_and_change_neither_its_pod_nor_a_client(p
         "evaluationTimeoutSeconds": HOUR,
         "hasQuorum": 0,
         "hasTimeout": 1,
+        "trainingSilos": len(SILOS),
     }
     assert world.instructions.timeouts == expected
     assert config_map(world)["rounds"].items() >= EDITED.items()
