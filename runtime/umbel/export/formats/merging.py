@@ -34,18 +34,18 @@ class _Probe(NamedTuple):
     tolerance: float
 
 
-@torch.no_grad()
 def merge_adapters(module: torch.nn.Module) -> torch.nn.Module:
     """Returns the module with the active adapters folded into its weights. Raises ExportError."""
     dtype = getattr(torch, name_widest_dtype(weight for weight in module.parameters() if not weight.requires_grad))
-    probes = [_probe(name, layer, dtype) for name, layer in module.named_modules() if _is_adapted_linear(layer)]
-    for part in list(module.modules()):
-        if isinstance(part, PreTrainedModel) and getattr(part, "is_quantized", False):
-            _merge_dequantized(part, dtype)
-    _untie_adapted_weights(module)
-    merged = _merge(module)
-    for probe in probes:
-        _check_outputs(probe)
+    with torch.no_grad():
+        probes = [_probe(name, layer, dtype) for name, layer in module.named_modules() if _is_adapted_linear(layer)]
+        for part in list(module.modules()):
+            if isinstance(part, PreTrainedModel) and getattr(part, "is_quantized", False):
+                _merge_dequantized(part, dtype)
+        _untie_adapted_weights(module)
+        merged = _merge(module)
+        for probe in probes:
+            _check_outputs(probe)
     return merged
 
 
