@@ -85,7 +85,7 @@ class EvaluationSums:
                 if len(self._spec.silos) > 1:  # otherwise its results stand for the pooled ones
                     details = _without_counts(details)
                 self._by_silo[silo] |= {"kinds": _get_kinds(released, silo_sums), "pooled": details}
-            self._class_metrics |= _find_class_metrics(silo_sums)
+            self._class_metrics |= find_class_metrics(silo_sums)
             self._withheld |= {(role, name) for name in rare - small}
         pooled.add(examples, metrics)
 
@@ -273,7 +273,7 @@ def describe_evaluation(data: str, examples: int, metrics: Mapping[str, float], 
     return BaselineMetrics(data, examples, finite, sorted(small | _find_rare_class_metrics(sums, min_examples)))
 
 
-def _find_class_metrics(sums: Reducer) -> set[str]:
+def find_class_metrics(sums: Reducer) -> set[str]:
     """Returns the metrics that reveal how many examples a class has."""
     return {name for name, total in sums.sums.items() if total.kind and total.kind.has_classes}
 

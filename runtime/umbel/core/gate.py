@@ -21,6 +21,7 @@ from typing import Any
 from umbel.aggregation import digits
 from umbel.aggregation.metric_total import FEWER_EXAMPLES
 from umbel.aggregation.release import INCOMPLETE, LACKS_EXAMPLES, LACKS_SILO, MISSING_SILO, Reducer
+from umbel.core.absent_rare_silos import AbsentRareSilos
 from umbel.core.held_results import HeldResults, remove_figures, select_metrics
 from umbel.core.round_record import RoundRecord
 from umbel.job import FederatedJob
@@ -29,6 +30,7 @@ from umbel.sdk.metric_kinds.intervals import round_to_two_digits
 
 TRAINING_SILOS = "training"
 TEST_SILOS = "test"
+SHOWN_SILOS = "shownSilos"
 
 Json = Mapping[str, Any]
 
@@ -52,11 +54,15 @@ class MetricGate:
         self._evaluates_once = spec.only_evaluates  # so that evaluation is the job's end
         state = saved.get("held", {})
         self._held = {silos: HeldResults(state.get(silos, {})) for silos in (TRAINING_SILOS, TEST_SILOS)}
+        self._rare = AbsentRareSilos(state.get(SHOWN_SILOS, ()))
+        training_silos = {silo.name for silo in spec.silos} - spec.test_silos
+        self._listed = {TRAINING_SILOS: training_silos, TEST_SILOS: spec.test_silos}
         self._unreleased: dict[str, tuple[Json, bool]] = {}  # the whole results, and whether they are complete
         self.incomplete: dict[str, str] = {}
 
     def state(self) -> dict[str, Any]:
-        held = {silos: state for silos, results in self._held.items() if (state := results.to_json())}
+        parts: dict[str, HeldResults | AbsentRareSilos] = {**self._held, SHOWN_SILOS: self._rare}
+        held = {key: state for key, part in parts.items() if (state := part.to_json())}
         return {"held": held} if held else {}
 
     def round_value(self, value: float) -> float:
@@ -101,10 +107,19 @@ class MetricGate:
             record.subgroups = shown.pop("subgroups")
             record.external = shown
 
-    def pass_single_silos(self, record: RoundRecord) -> None:
-        """Gates the results by silo. A silo's own row is always one population, and has no figures."""
+    def pass_single_silos(self, record: RoundRecord, *, training: Reducer, test: Reducer) -> None:
+        """Gates the results by silo, after the pooled ones. A silo's own row is one population, and has no figures."""
         if self._rounds_digits:
             record.by_silo = {silo: digits.round_results(own) for silo, own in record.by_silo.items()}
+        if not (self._holds_figures and self._needs_one_population):
+            return
+        for silos, (results, is_complete) in self._unreleased.items():
+            is_test = silos == TEST_SILOS
+            rows = {silo: own for silo, own in record.by_silo.items() if (silo in self._listed[TEST_SILOS]) == is_test}
+            changed = self._rare.protect(rows, test if is_test else training, listed=self._listed[silos])
+            record.by_silo |= changed
+            if changed and not is_complete:  # without a complete evaluation, there is nothing to subtract them from
+                self._unreleased[silos] = ({**results, "bySilo": {silo: rows[silo] for silo in changed}}, is_complete)
 
     def note_release(self, record: RoundRecord) -> None:
         """Keeps what was held back from this record. A restart before its release would repeat the evaluation."""
@@ -124,12 +139,14 @@ class MetricGate:
                 "evaluation": held.get("examples") and {"examples": held["examples"]},
                 "pooled": held.get("pooled"),
                 "omitted": held.get("omitted"),
+                "bySilo": held.get("bySilo"),
             }
             final.append({"round": held["round"], **{key: part for key, part in parts.items() if part}})
         for held in self._held[TEST_SILOS].list_results():
-            external = {key: value for key, value in held.items() if key not in ("round", "subgroups")}
-            subgroups = {"subgroups": held["subgroups"]} if held.get("subgroups") else {}
-            final.append({"round": held["round"], "external": external, **subgroups})
+            beside = ("round", "subgroups", "bySilo")
+            external = {key: value for key, value in held.items() if key not in beside}
+            tables = {key: held[key] for key in beside[1:] if held.get(key)}
+            final.append({"round": held["round"], "external": external, **tables})
         return final
 
     def _pass(self, record: RoundRecord, silos: str, results: Json, *, lacks_silo: bool) -> dict[str, Any]:

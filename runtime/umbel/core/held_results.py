@@ -49,10 +49,10 @@ class HeldResults:
         """
         if kept:
             self._closing = {"round": round, "kept": sorted(kept)}
-            results = select_metrics(results, results["metrics"].keys() - kept)
+            results = select_metrics(results, _list_metrics(results) - set(kept))
         if is_best:
             self._figures.pop("best", None)
-        if not results["metrics"]:
+        if not _list_metrics(results):
             return
         if not is_complete:
             self._incomplete = {} if self._has_complete else {"round": round, **results}
@@ -76,10 +76,13 @@ class HeldResults:
 
 
 def select_metrics(results: Json, names: Collection[str]) -> dict[str, Any]:
-    """Returns pooled results, or those of a subgroup's row, with only these metrics."""
+    """Returns pooled results, or those of a subgroup's row, with only these metrics. The key of a baseline has the
+    form BASELINE:NAME."""
     selected = dict(results)
     for key in results.keys() & BY_METRIC:
-        selected[key] = {name: entry for name, entry in results[key].items() if name in names}
+        selected[key] = {name: entry for name, entry in results[key].items() if name.rpartition(":")[2] in names}
+    if "bySilo" in results:
+        selected["bySilo"] = {silo: select_metrics(own, names) for silo, own in results["bySilo"].items()}
     if PARTIAL in results:
         selected[PARTIAL] = [name for name in results[PARTIAL] if name in names]
     if "subgroups" in results:
@@ -98,6 +101,10 @@ def remove_figures(results: Json) -> dict[str, Any]:
         for name, details in results.get("pooled", {}).items()
     }
     return {**results, **({"pooled": pooled} if pooled else {})}
+
+
+def _list_metrics(results: Json) -> set[str]:
+    return {name for own in (results, *results.get("bySilo", {}).values()) for name in own["metrics"]}
 
 
 def _select_rows(published: Json, names: Collection[str]) -> Json:

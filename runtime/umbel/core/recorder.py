@@ -228,7 +228,7 @@ class Recorder:
         record.subgroups = self._evaluation.subgroups()
         self.gate.pass_test_silos(record, self._evaluation.test)
         if action.only_tests:
-            self.gate.pass_single_silos(record)
+            self.gate.pass_single_silos(record, training=self._evaluation.training, test=self._evaluation.test)
             self._published.complete_late_test(record)
             return released
         record.set_metrics("evaluate", released)
@@ -237,7 +237,7 @@ class Recorder:
             record.evaluation["examples"] = released.examples
         self.gains.close_evaluation(record, self._evaluation.training, kept=self._published.find_kept(record))
         self.gate.pass_training_silos(record, self._evaluation.training)
-        self.gate.pass_single_silos(record)
+        self.gate.pass_single_silos(record, training=self._evaluation.training, test=self._evaluation.test)
         if self._job.spec.app.script and self._job.spec.only_evaluates:
             self._published.add(record, self._evaluation.exact_external)
         elif self._job.spec.app.script:

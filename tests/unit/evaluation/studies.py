@@ -39,6 +39,7 @@ class Study:
         absent: The rounds and silos that neither train nor evaluate.
         restarts: The rounds after whose release the server starts again from its saved state.
         events: What the operator tells the server after the release of a round, or for 0 at the start.
+        rare: The silos in which only three patients are ill.
         fails_after: The round after whose release the job fails.
         alter: Changes a silo's evaluated metrics in place.
     """
@@ -51,6 +52,7 @@ class Study:
         absent: Collection[tuple[int, str]] = (),
         restarts: Collection[int] = (),
         events: Mapping[int, Sequence[ev.Event]] | None = None,
+        rare: Collection[str] = (),
         fails_after: int = 0,
         alter: Callable[[str, dict[str, float]], object] = lambda silo, values: None,
         stop_when: Mapping[str, Any] | None = None,
@@ -62,6 +64,7 @@ class Study:
         random = np.random.default_rng(seed)
         self.features = {silo: random.normal(size=random.integers(150, 300)) for silo in ROLES}
         self.ill = {silo: random.random(len(x)) < expit(x - 0.5) for silo, x in self.features.items()}
+        self.ill |= {silo: np.arange(len(self.ill[silo])) < 3 for silo in rare}
         self._absent, self._restarts, self._fails_after, self._alter = absent, set(restarts), fails_after, alter
         self._events = dict(events or {})
         self.history: list[dict[str, Any]] = []

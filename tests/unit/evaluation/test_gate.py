@@ -125,6 +125,31 @@ def test_a_silo_that_was_removed_from_the_list_is_not_missing():
     assert record["train"].keys() == {"loss", "mae"}
 
 
+def list_silos_with_recall(record: dict[str, Any], silos: str) -> set[str]:
+    return {silo for silo, own in record["bySilo"].items() if silo in silos and "recall" in own["metrics"]}
+
+
+@pytest.mark.parametrize("silos", [TRAINING_SILOS, TEST_SILOS])
+def test_the_silo_that_hides_a_rare_one_stays_hidden_while_that_one_is_absent(silos):
+    rare, *others = silos
+    study = Study(total=3, rare=rare, absent={(1, rare), (3, rare)}, restarts={2}, results={"bySilo": True})
+    _, *larger = sorted(others, key=lambda silo: len(study.ill[silo]))
+    assert [list_silos_with_recall(record, silos) for record in study.published] == [set(larger)] * 3
+
+
+def test_no_row_is_hidden_for_an_absent_silo_that_has_shown_its_own():
+    study = Study(total=2, absent={(2, "a")}, restarts={1}, results={"bySilo": True})
+    assert list_silos_with_recall(study.published[-1], TRAINING_SILOS) == set("bcd")
+
+
+@pytest.mark.parametrize(("away", "present"), [("a", "bcd"), ("w", "xyz"), ("wxy", "z")])
+def test_the_last_evaluation_has_all_rows_if_a_silo_was_always_absent(away, present):
+    study = Study(total=2, absent={(round, silo) for round in (1, 2) for silo in away}, results={"bySilo": True})
+    assert len(list_silos_with_recall(study.published[0], present)) == len(present) - 1
+    assert list_silos_with_recall(study.published[1], present) == set(present)
+    assert all("recall" in study.read()[-1].by_silo[silo].intervals for silo in present)
+
+
 def test_neither_the_best_model_nor_a_message_quotes_a_withheld_value():
     absent = {(round, "a") for round in range(1, 9)}
     study = Study(total=8, absent=absent, model=KEEP, stop_when={"metric": "auc", "atLeast": 0.5})
