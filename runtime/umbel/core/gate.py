@@ -52,7 +52,7 @@ class MetricGate:
         self._rounds_digits = self._holds_figures and not simulated
         self._needs_one_population = applies and spec.privacy.min_cohort > 1 and not simulated
         self._evaluates_once = spec.only_evaluates  # so that evaluation is the job's end
-        state = saved.get("held", {})
+        state = saved.get("held") or _describe_ungated(saved.get("board", {}))
         self._held = {silos: HeldResults(state.get(silos, {})) for silos in (TRAINING_SILOS, TEST_SILOS)}
         self._rare = AbsentRareSilos(state.get(SHOWN_SILOS, ()))
         training_silos = {silo.name for silo in spec.silos} - spec.test_silos
@@ -86,6 +86,7 @@ class MetricGate:
             "metrics": record.evaluate,
             "pooled": record.pooled,
             "omitted": record.omitted,
+            "missing": record.evaluation["missing"],
             "examples": record.evaluation.pop("examples", None),
         }
         results = self._withhold_incomplete(record, exact, sums)
@@ -171,6 +172,17 @@ class MetricGate:
         self.incomplete |= reasons
         record.withhold({INCOMPLETE: len(reasons)})
         return select_metrics(results, results["metrics"].keys() - reasons.keys())
+
+
+def _describe_ungated(board: Json) -> dict[str, Any]:
+    """Returns the gate's state after rounds that were published whole, as by an earlier release or a continued job."""
+    state = {}
+    for record in filter(None, (board.get("initial"), *board.get("rounds", ()))):
+        training = {"metrics": record["evaluate"], **record.get("evaluation", {})}
+        for silos, results in ((TRAINING_SILOS, training), (TEST_SILOS, record.get("external", {}))):
+            if results.get("metrics") and not results.get("missing"):
+                state[silos] = {"hasComplete": True}
+    return state
 
 
 def _find_gap(name: str, sums: Reducer) -> str | None:

@@ -55,6 +55,8 @@ class HeldResults:
         if not _list_metrics(results):
             return
         if not is_complete:
+            if kept and self._incomplete and self._incomplete.get("missing") == results.get("missing"):
+                self._closing = {**self._closing, "earlier": self._incomplete}  # the two are one last evaluation
             self._incomplete = {} if self._has_complete else {"round": round, **results}
             return
         self._has_complete = True
@@ -67,7 +69,8 @@ class HeldResults:
 
     def list_results(self) -> Iterator[Json]:
         """Yields the results to publish, each with its ``round``."""
-        by_round = {held["round"]: held for held in (*self._figures.values(), self._incomplete) if held}
+        parts = (*self._figures.values(), self._closing.get("earlier"), self._incomplete)
+        by_round = {held["round"]: held for held in parts if held}
         for round, held in sorted(by_round.items()):
             yield held
             if round + 1 == self._closing.get("round"):

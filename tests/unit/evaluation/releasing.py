@@ -103,7 +103,11 @@ def release(silos: Sequence[tuple[int, Mapping[str, float]]], simulated: bool = 
 
 
 def release_rounds(
-    job: FederatedJob, rounds: Sequence[Mapping[str, tuple[int, Mapping[str, float]]]], closing: str = UNCHANGED
+    job: FederatedJob,
+    rounds: Sequence[Mapping[str, tuple[int, Mapping[str, float]]]],
+    closing: str = UNCHANGED,
+    *,
+    with_results: bool = False,
 ) -> list[dict[str, Any]]:
     """Returns the history of a script's job, given each round's evaluations by silo. The last is a closing round."""
     recorder = Recorder(job, frozenset(), FIXED_NOISE, 0.0)
@@ -118,8 +122,10 @@ def release_rounds(
         record.closing = closing if number == len(rounds) else ""
         evaluated = len(training & evaluations.keys())
         recorder.close_evaluation(record, do.CloseEvaluation(number, evaluated, len(training) - evaluated))
+        recorder.gate.note_release(record)
         history.append(json.loads(json.dumps(record.to_json(), allow_nan=False)))
-    return history
+    results = recorder.gate.list_final_results() if with_results else []
+    return [dict(add_results(record, results)) for record in history]
 
 
 def report_of(*history: records.Record) -> Report:

@@ -150,6 +150,16 @@ def test_the_last_evaluation_has_all_rows_if_a_silo_was_always_absent(away, pres
     assert all("recall" in study.read()[-1].by_silo[silo].intervals for silo in present)
 
 
+def test_after_complete_evaluations_of_an_earlier_release_an_incomplete_one_is_never_published():
+    class Upgraded(Study):
+        def _start_server(self) -> None:
+            self.saved.pop("held", None)
+            super()._start_server()
+
+    last = Upgraded(total=2, absent={(2, "a"), (2, "w")}, restarts={1}).published[-1]
+    assert (last["evaluate"].keys(), last["external"]["metrics"].keys()) == ({"loss"}, {"loss"})
+
+
 def test_neither_the_best_model_nor_a_message_quotes_a_withheld_value():
     absent = {(round, "a") for round in range(1, 9)}
     study = Study(total=8, absent=absent, model=KEEP, stop_when={"metric": "auc", "atLeast": 0.5})
@@ -221,6 +231,15 @@ def test_a_closing_round_gets_the_figures_of_the_metrics_that_it_keeps():
         (5, {"m": validation}),
         (5, {"n": test}),
     ]
+
+
+@pytest.mark.parametrize(("testing", "expected"), [("abc", {"mae": 0.25, "mse": 0.125}), ("abcd", {"mse": 0.125})])
+def test_a_closing_round_keeps_the_last_metrics_of_a_job_in_which_a_silo_was_always_absent(testing, expected):
+    job = make_job(4, ("mae", "mse"), role="Train", app={"script": "train.py"})
+    validation = dict.fromkeys("abc", (100, {"loss": 0.5, "mae": 0.25}))
+    test = dict.fromkeys(testing, (100, {"loss": 0.7, "mae": 0.3, "mse": 0.125}))
+    _, closing = release_rounds(job, [validation, test], with_results=True)
+    assert closing["evaluate"] == {"loss": 0.5, **expected}
 
 
 @pytest.mark.parametrize("silo", ["a", "w"])
