@@ -13,6 +13,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 from unit.rounds.play import Play, job, last
 
+from umbel.aggregation.metric_total import FEWER_EXAMPLES
 from umbel.core.recorder import Recorder
 from umbel.privacy import counts
 from umbel.privacy.noise import Noise
@@ -106,7 +107,14 @@ def publish(job_name: str, metrics_by_silo: list[dict[str, float]], examples: in
     play.evaluated(released.infinite, **released.values)
     ServerMetrics("default", "job", NAMES[1:]).publish_round(record, [])
     stored = json.loads(json.dumps(ReleasedRounds.from_json({}).after(record).to_json(), allow_nan=False))
-    assert ReleasedRounds.from_json(stored).rounds[-1]["evaluate"] == released.values
+    expected = released.values
+    if terms is None:  # the gate leaves three digits, or two of a mean that lacks examples
+        expected = {
+            name: pytest.approx(value, rel=0.0501 if FEWER_EXAMPLES in record.pooled.get(name, {}) else 0.00501)
+            for name, value in expected.items()
+            if name not in recorder.gate.incomplete
+        }
+    assert ReleasedRounds.from_json(stored).rounds[-1]["evaluate"] == record.evaluate == expected
     assert play.restart().phase in ("Gathering", "Failed")
 
 

@@ -10,7 +10,7 @@ import pandas as pd
 import pytest
 import statsmodels.api as sm
 import yaml
-from commands import umbel
+from commands import umbel, umbel_notes
 from manifests import job_manifest
 from scipy.special import expit, logit
 from sklearn.metrics import brier_score_loss, recall_score, roc_auc_score
@@ -63,7 +63,7 @@ def patients(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> pd.DataFrame:
 
 
 def run_study(**spec: Any) -> str:
-    """Runs the job, exports its results into the folder ``results``, and returns the console's output."""
+    """Runs the job, exports its results into the folder ``results``, and returns the console's warnings."""
     spec |= {
         "app": {"script": "validate.py", "args": ["{data}"], "sample": "sample.csv"},
         "rounds": {"total": 0},
@@ -72,7 +72,7 @@ def run_study(**spec: Any) -> str:
     }
     spec["results"] = {"subgroups": {"sex": ["f", "m"]}, **spec.get("results", {})}
     Path("job.yaml").write_text(yaml.safe_dump(job_manifest("study", spec)))
-    output = umbel("run", "job.yaml", *(f"--data={name}={name}.csv" for name in HOSPITALS), "--out", "run")
+    output = umbel_notes("run", "job.yaml", *(f"--data={name}={name}.csv" for name in HOSPITALS), "--out", "run")
     umbel("report", "run", "--export", "results")
     (warning,) = Run("Complete", "", Path("run")).warnings
     assert warning.startswith("no pooled value for auc_new, new_rule: ")
