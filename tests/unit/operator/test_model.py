@@ -263,7 +263,7 @@ async def test_a_model_comes_with_its_record_which_outlasts_the_job(api: Any, mo
         "apiVersion": "umbel.dev/v1alpha1",
         "kind": "FederatedJob",
         "metadata": {"name": "digits"},
-        "spec": spec,
+        "spec": spec | {"seed": 0},
     }
     disk.store(mounted / "job/checkpoints").save(1, disk.model(1), disk.LAYOUT, {}, {})
     line = {"round": 1, "attempt": 1, "outcome": "Committed", "invited": 3, "full": 3, "evaluate": {"loss": 0.5}}
