@@ -132,7 +132,7 @@ def settings(job: FederatedJob) -> Iterator[tuple[str, str]]:
     own = [silo.name for silo in spec.silos if silo.config]
     if own:  # only the names: their values are not published
         yield "silos with their own config", ", ".join(own)
-    yield "seed", "0, and a secret in each silo" if spec.has_secret_seeds else str(spec.seed)
+    yield "seed", "not set; each silo trained with a secret one" if spec.has_secret_seeds else str(spec.seed)
     if spec.only_evaluates:
         yield "silos", str(len(spec.silos))
     else:

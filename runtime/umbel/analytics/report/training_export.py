@@ -105,13 +105,15 @@ def _export_test_silos(report: Report) -> Iterator[ExportedFile]:
         for figure in (*draw_curves(groups), *draw_forests(record)):
             name = prefix + quote(figure.name, safe="")  # a metric's name can have a slash
             svg = encode_svg(ReportFigure("", figure.width, figure.height, figure.elements))
-            yield ExportedFile(f"{name}.svg", svg, [f"{figure.title}. {figure.caption} Its points are in {name}.csv."])
+            yield ExportedFile(f"{name}.svg", svg, [f"{figure.title}. {figure.caption} Its data is in {name}.csv."])
             yield _export_numbers(name, figure.points, notes=[])
         if rows := [
             (metric.name, cut.cutoff, *chain(*cut.rates())) for metric in groups for cut in metric.thresholds()
         ]:
             header = ["metric", "threshold", *(rate + end for rate in RATES for end in ("", "_low", "_high"))]
             note = "Rates with 95% intervals, if risks from the threshold up count as positive"
+            if any(metric.noise for metric in groups):
+                note += ". The counts have noise for privacy, which the intervals include."
             yield _export_numbers(f"{prefix}thresholds", [header, *rows], [note])
 
 

@@ -126,7 +126,9 @@ def _proportion(successes: int, trials: int, noise_variance: float) -> tuple[flo
 
 
 def _describe_noise(metrics: Iterable[ScoreGroups]) -> str:
-    return " The counts have noise for privacy, which the intervals include." if any(m.noise for m in metrics) else ""
+    noisy = sum(bool(metric.noise) for metric in metrics)
+    comparison = " A gap between two curves may be that noise; compare models by their estimates." * (noisy > 1)
+    return f" The counts have noise for privacy, which the intervals include.{comparison}" if noisy else ""
 
 
 def _draw_roc(metrics: Sequence[ScoreGroups]) -> Figure:

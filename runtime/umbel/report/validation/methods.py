@@ -63,8 +63,8 @@ FIGURES = (
 )
 NOISY_GROUPS = (
     f"For privacy, the events in each group have noise with a standard deviation of {DEVIATION}, centered so that the "
-    "class totals stay exact. The intervals in the figures and in the table of thresholds include its variance. All "
-    "other estimates were computed without noise."
+    "class totals stay exact. It adds up over the groups beyond a threshold, and the intervals in the figures and in "
+    "the table of thresholds include its variance. All other estimates were computed without noise."
 )
 SUBGROUPS = "Subgroups were declared in advance."
 MERGED = "Levels with too few examples, events or silos were merged with their neighbors (marked +)."
