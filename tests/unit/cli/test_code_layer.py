@@ -22,6 +22,7 @@ from umbel.images.builder import Builder, BuilderFailed
 from umbel.job import load
 
 IMAGE = "localhost/job"
+MEASURED = 'layout: [["w", "F32", [1], false]]\n[1, 1, 4]'
 Layer = dict[str, bytes]
 
 
@@ -77,7 +78,7 @@ class SimulatedBuilder:
         if "umbel.images.probe" not in command:
             return subprocess.CompletedProcess(command, 0, "", "")
         (code, stdout, stderr), self.initial = self.initial, (0, "", "")
-        return subprocess.CompletedProcess(command, code, f"{stdout}\n[1, 1, 4]", stderr)
+        return subprocess.CompletedProcess(command, code, f"{stdout}\n{MEASURED}", stderr)
 
     @contextlib.contextmanager
     def archive(self, image: str) -> Iterator[io.BytesIO]:
