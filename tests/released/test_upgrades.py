@@ -48,6 +48,12 @@ def test_every_stored_run_opens_and_stays_as_it_was(file: Path, tmp_path: Path) 
     assert read_files(folder) == before
 
 
+def test_a_run_of_the_last_release_gets_no_fact_that_it_would_refuse_after_a_rollback(run: RunDirectory) -> None:
+    known = json.loads((run.path / "run.json").read_text()).keys()
+    run.save()
+    assert json.loads((run.path / "run.json").read_text()).keys() == known
+
+
 def reseal(file: Path, change) -> None:
     body = json.loads(file.read_text())
     del body["seal"]

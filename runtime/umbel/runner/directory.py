@@ -149,7 +149,10 @@ class RunDirectory:
         return cls(path.resolve(), facts)
 
     def save(self) -> None:
-        replace(self.path / FACTS, json.dumps(asdict(self.facts), indent=2).encode() + b"\n")
+        facts = asdict(self.facts)
+        if not self.facts.output_error:  # 0.10 refuses a field that it does not know, also in its own runs
+            del facts["output_error"]
+        replace(self.path / FACTS, json.dumps(facts, indent=2).encode() + b"\n")
 
     def held(self) -> contextlib.AbstractContextManager[None]:
         """Lock the directory until the end of the block. Raises CliError if another process has locked it."""
