@@ -46,7 +46,7 @@ class Outside(NamedTuple):
 
 def find_added_mounts(report: ProbeReport, asked_targets: Collection[str], outside: Outside) -> Iterator[str]:
     """Describes each mount that shows the machine's files, and is neither asked for nor in every container."""
-    for mount in sorted(report.mount_table or ()):
+    for mount in sorted(report.mount_table):
         target = str(mount.path)
         source = _find_source(mount, outside.mounts)
         if target == "/" or target in asked_targets or _is_usual(mount, source, outside):

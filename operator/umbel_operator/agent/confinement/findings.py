@@ -108,8 +108,6 @@ def judge(
 def _list_additions(
     report: ProbeReport, promises: Promises, outside: Outside, variables: Sequence[str] | None
 ) -> Iterator[Finding]:
-    if report.mount_table is None:
-        return
     kinds = {
         MOUNTS: ", ".join(additions.find_added_mounts(report, promises.targets, outside)),
         "variables: ": "cannot be distinguished from the image's, so see the full list below"

@@ -29,7 +29,7 @@ class ProbeReport(BaseModel, frozen=True, allow_inf_nan=False):
     Attributes:
         outer_root: The user outside the container who is user 0 in it.
         mounts: The path and the file system of each, and whether it is writable.
-        mount_table: The same, with their origins. The batch job of an agent of 0.7.0 has none.
+        mount_table: The same, with their origins.
         ways_to_data: Where the data are not mounted read-only. ``writable_data`` has those that can surely be changed.
         missing_data: Where the machine has a disk or a share, and the container does not.
         agent_folders: Where the agent's state directory can be entered.
@@ -54,7 +54,7 @@ class ProbeReport(BaseModel, frozen=True, allow_inf_nan=False):
     cpus: float
     gpus: list[str]
     gpu_choice: dict[str, str]
-    mount_table: list[probe.MountEntry] | None = None
+    mount_table: list[probe.MountEntry]
     namespaces: dict[str, str] = {}
     other_processes: int = 0
     ways_to_data: list[str] = []

@@ -29,6 +29,7 @@ CONFINED = ProbeReport(
     capabilities=0,
     can_gain_privileges=False,
     mounts=[],
+    mount_table=[],
     writable_data=[],
     agent_folders=[],
     unusable=[],
