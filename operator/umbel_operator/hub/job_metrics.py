@@ -11,10 +11,10 @@ from umbel.common.contracts.failure_report import REASONS
 from umbel.manifest.checks.programs import runs_program
 from umbel.rounds import reasons as rounds
 from umbel.rounds.warnings import SILOS_MISSING
-from umbel.server.curve import curve_of
 from umbel_operator.conditions import find, is_true, seconds
 from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import Object
+from umbel_operator.hub.stored_status import upgrade_status
 from umbel_operator.metrics import (
     FAILURES,
     IN_LINE,
@@ -202,7 +202,7 @@ def curve_metrics(jobs: Iterable[Object]) -> Iterator[MetricValues]:
 
 
 def _curve(status: Mapping[str, Any]) -> Iterator[tuple[Key, float]]:
-    for place, point in zip(POINTS, _upgrade_status(status)["curve"], strict=False):
+    for place, point in zip(POINTS, upgrade_status(status)["curve"], strict=False):
         yield ("fl_federatedjob_curve_round", (place,)), point["round"]
         for measured in RELEASED:
             for name, value in (point.get(measured) or {}).items():
@@ -210,16 +210,3 @@ def _curve(status: Mapping[str, Any]) -> Iterator[tuple[Key, float]]:
                     yield ("fl_federatedjob_curve_loss", (place, measured)), value
                 else:
                     yield ("fl_federatedjob_curve_metric", (place, measured, name)), value
-
-
-def _upgrade_status(status: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Returns a stored status in today's form. A job that ended under 0.2 or earlier has rounds, but no curve."""
-    if status.get("curve"):
-        return status
-    records = []
-    for entry in status.get("history") or ():
-        record = {"round": entry["round"]}
-        for metric in entry.get("metrics") or ():
-            record.setdefault(metric["phase"], {})[metric["name"]] = metric["value"]
-        records.append(record)
-    return {**status, "curve": curve_of(records)}

@@ -26,7 +26,7 @@ from umbel.runner.reporting import settings
 from umbel_operator import names
 from umbel_operator.cli.results.volumes import ModelVolume, origin_of, read_files
 from umbel_operator.conditions import find, is_true
-from umbel_operator.hub.reasons import TRAINING_WARNING
+from umbel_operator.hub.stored_status import upgrade_status
 from umbel_operator.kube import CONFIG_MAP, Kube, Object
 
 HISTORY = "job/history.jsonl"  # below the root of the volume
@@ -53,10 +53,8 @@ async def read_report(kube: Kube, volume: ModelVolume, live: Object | None, imag
     shown = dict(settings(job)) if job else {}
     if shown and silos:  # the server's manifest lacks those that it has never admitted
         shown["silos"] = str(len(silos))
-    status = (live or {}).get("status") or {}
-    # The condition's message may be cut, and an older operator writes only that.
-    in_condition = find(status.get("conditions"), TRAINING_WARNING).get("message", "").splitlines()
-    warnings = list(status.get("warnings", {}).values()) or in_condition
+    status = upgrade_status((live or {}).get("status") or {})
+    warnings = list(status["warnings"].values())
     report = Report(
         job=volume.job,
         outcome=outcome,

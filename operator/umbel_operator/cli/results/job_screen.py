@@ -35,6 +35,7 @@ from umbel.report.units import describe_times_left, in_rounds
 from umbel_operator.cli.overview import job_state
 from umbel_operator.conditions import MESSAGE_CHARACTERS, find, seconds
 from umbel_operator.hub import reasons
+from umbel_operator.hub.stored_status import upgrade_status
 from umbel_operator.kube import Object
 
 SILOS_SHOWN = 10
@@ -298,8 +299,8 @@ def warnings(job: Object) -> Iterator[str]:
         condition = find(conditions, type_)
         is_in_headline = type_ == reasons.RECONCILED and job_state(job) == reasons.WRITE_REFUSED
         if condition.get("status") == bad and not is_in_headline:
-            # A condition's message may be cut, and the stored status of an old job has only that.
-            whole = status.get("warnings") if type_ == reasons.TRAINING_WARNING else None
+            # A condition's message may be cut.
+            whole = upgrade_status(status)["warnings"] if type_ == reasons.TRAINING_WARNING else None
             yield from map(_printable, whole.values() if whole else condition["message"].splitlines())
     server = find(conditions, reasons.SERVER_READY)
     # A Complete job's server only hands out the model, so its troubles say nothing about the result.
