@@ -83,7 +83,7 @@ FOR_SERVER = {  # by the reason of ServerReady
         "lower spec.server.resources if a quota or a limit rejects them; otherwise ask the hub's administrator"
     ),
     reasons.SCALED_DOWN: "ask the hub's administrator to exclude the job's StatefulSet from downscaling",
-    reasons.VERSION_MISMATCH: "build the image again, and apply a new job; spec.continueFrom keeps finished rounds",
+    reasons.VERSION_MISMATCH: "build the image again, and apply a new job",
     reasons.SERVER_NOT_ANSWERING: "umbel logs {job} shows whether it trains; tell the hub's administrator",
 }
 FOR_OTHER_SERVER_FAULTS = "the job needs its server first; kubectl describe pod {job}-server-0 shows the cause"

@@ -13,6 +13,7 @@ from umbel.manifest.changes import changed_since, state_settings
 from umbel_operator import names
 from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import Object, Observed, RetainedVolume
+from umbel_operator.hub.planning.deleted_job import keeps_volume
 from umbel_operator.hub.planning.job_stage import recorded_outcome
 from umbel_operator.hub.planning.plan import RecordEvent
 
@@ -47,13 +48,22 @@ def awaited(job: FederatedJob, observed: Observed, awaited_uid: str | None) -> s
     if recorded_outcome(earlier.get("status") or {}) is None:
         if "deletionTimestamp" in earlier["metadata"]:
             return f"{FIELD}: job {name} is being deleted; this job starts once that job's server has stopped"
-        return f"{FIELD}: job {name} has not ended; to end it now, lower its spec.activeDeadlineSeconds"
+        return f"{FIELD}: job {name} has not ended; to end it now, {_advise_on_ending(earlier)}"
     if not observed.earlier_volume:
         raise JobError([Fault(FIELD, f"job {name} has no model volume", "start a new job without it")])
     fault = next(_differences(job, earlier), None)
     if fault:
         raise JobError([fault])
     return ""
+
+
+def _advise_on_ending(earlier: Object) -> str:
+    """The deadline of a job does not run while it is suspended, waits for its turn, or has a refused server."""
+    if (earlier.get("status") or {}).get("startTime"):
+        return "lower its spec.activeDeadlineSeconds"
+    if keeps_volume(earlier):
+        return "delete it, which keeps its volume"
+    return "set its spec.model.retain to true, and then delete it"
 
 
 def _await_volume(job: FederatedJob, retained: RetainedVolume, awaited_uid: str | None) -> str:

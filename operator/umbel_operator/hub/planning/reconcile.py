@@ -32,9 +32,11 @@ from cryptography import x509
 from umbel import job as manifest
 from umbel.common.contracts import job_states
 from umbel.common.contracts.pinned_keys import NO_KEY, fingerprint
+from umbel.common.contracts.releases import is_newer
 from umbel.job import Fault, FederatedJob, JobError
 from umbel.manifest.changes import changed_settings
 from umbel.manifest.checks.defaults import describe_defaults
+from umbel.manifest.fields.job import DEFAULTS_RELEASE
 from umbel.manifest.migration import migrate
 from umbel.manifest.resolve import usual_updates
 from umbel_operator import names
@@ -77,7 +79,7 @@ from umbel_operator.hub.planning.queued_silos import crashed_silos, queued_silos
 from umbel_operator.hub.planning.server_pod import NODE_LOST_SECONDS, PodState
 from umbel_operator.hub.planning.status_writes import status_actions
 from umbel_operator.hub.planning.timeouts import timeouts_to_send
-from umbel_operator.hub.planning.versions import is_old_server, operator_too_old
+from umbel_operator.hub.planning.versions import find_mismatch, is_old_server, operator_too_old
 from umbel_operator.hub.planning.view import JobView
 from umbel_operator.hub.settings import HubSettings
 
@@ -91,6 +93,8 @@ def reconcile(obj: Object, observed: Observed, settings: HubSettings, now: float
         obj: The FederatedJob as the API server stores it.
         now: The Unix time.
     """
+    if is_newer(defaults_of(obj), than=DEFAULTS_RELEASE) and not recorded_outcome(obj.get("status") or {}):
+        return _plan_newer_job(obj, settings, now)
     pod = server_pod.pod_state(
         observed.pod, observed.config_failures, observed.pod_refused, scaled_down=observed.scaled_down
     )
@@ -277,6 +281,18 @@ def _plan_wait_for_earlier_job(obj: Object, parsed: FederatedJob, observed: Obse
         return _with_status(obj, waiting)
     record = earlier_job.record(parsed, observed)
     return JobPlan((SetStatus({**before, earlier_job.RECORD: record}), earlier_job.announce(record, observed)), 0.0)
+
+
+def _plan_newer_job(obj: Object, settings: HubSettings, now: float) -> JobPlan:
+    """Leaves the objects of a job alone that began before a rollback, since this release has other defaults."""
+    before = obj["status"]
+    generation = obj["metadata"]["generation"]
+    message = find_mismatch("the job", defaults_of(obj), settings.version)
+    types = (reasons.PROGRESSING, reasons.SPEC_ACCEPTED)
+    refusals = [Condition(type_, "False", reasons.VERSION_MISMATCH, message) for type_ in types]
+    others = [entry for entry in before.get("conditions") or () if entry["type"] not in types]
+    conditions = [*merge(before.get("conditions") or (), refusals, generation, now), *others]
+    return _with_status(obj, {**before, "observedGeneration": generation, "conditions": conditions})
 
 
 def _plan_invalid_job(

@@ -6,6 +6,7 @@ import re
 
 from umbel.common.contracts.releases import OLDEST_SUPPORTED, is_newer, is_too_old, minor_release
 from umbel.manifest.changes import DEFAULTS
+from umbel.manifest.checks.programs import runs_program
 from umbel.manifest.fields.job import DEFAULTS_RELEASE
 from umbel_operator.conditions import Condition, find
 from umbel_operator.hub import reasons
@@ -41,13 +42,18 @@ def refuse_old_server(obj: Object, server: ServerAnswer) -> Condition | None:
         before = find((obj.get("status") or {}).get("conditions"), reasons.ADMITTED)
         message = before["message"] if before.get("reason") == reasons.VERSION_MISMATCH else ""
     elif is_old_server(server):
-        message = (
-            f"the server in spec.app.image has Umbel {server.status['version']}, and needs {OLDEST_SUPPORTED} or "
-            "newer; the job keeps its rounds, so rebuild the image, and continue in a new job with spec.continueFrom"
-        )
+        fault = f"has Umbel {server.status['version']}, and needs {OLDEST_SUPPORTED} or newer"
+        message = f"the server in spec.app.image {fault}; {_advise_on_old_server(obj['spec'])}"
     else:
         message = ""
     return Condition(reasons.ADMITTED, "False", reasons.VERSION_MISMATCH, message) if message else None
+
+
+def _advise_on_old_server(spec: Object) -> str:
+    has_budget = "differentialPrivacy" in (spec.get("privacy") or {})  # which is planned for one job
+    if has_budget or runs_program(spec):
+        return "rebuild the image and start a new job, or have the hub rolled back until this one has ended"
+    return "the job keeps its rounds, so rebuild the image, and continue in a new job with spec.continueFrom"
 
 
 def operator_too_old(faults: str) -> str:

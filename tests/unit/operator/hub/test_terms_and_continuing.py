@@ -83,6 +83,23 @@ def test_a_running_job_keeps_the_defaults_with_which_it_started(monkeypatch: pyt
         assert {json.loads(it["spec"]["terms"])["parameters"][cap] for it in job.clients.values()} == {default}
 
 
+@pytest.mark.parametrize(
+    ("status", "model", "advice"),
+    [
+        ({"startTime": "2027-01-01T00:00:00Z"}, {}, "lower its spec.activeDeadlineSeconds"),
+        ({}, {}, "delete it, which keeps its volume"),
+        ({}, {"retain": False, "output": {"uri": "s3://a/b"}}, "set its spec.model.retain to true, and then delete it"),
+    ],
+)
+def test_only_a_deadline_that_runs_can_end_the_earlier_job(
+    status: dict[str, Any], model: dict[str, Any], advice: str
+) -> None:
+    world = Later()
+    world.earlier = {**world.earlier, "spec": {**world.earlier["spec"], "model": model}, "status": status}
+    world.settle()
+    assert world.condition("Progressing")["message"].endswith(f"has not ended; to end it now, {advice}")
+
+
 def test_a_job_waits_for_the_end_of_the_one_that_it_continues() -> None:
     world = Later()
     ended = world.earlier

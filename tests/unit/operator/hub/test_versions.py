@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 import pytest
 from commands import umbel
 
 from umbel.common.contracts.releases import OLDEST_SUPPORTED, minor_release
+from umbel_operator.cli.results import job_screen
 
 from .world import SETTINGS, SILOS, World, started
 
@@ -116,3 +118,33 @@ def test_a_program_does_not_start_under_a_newer_chart(program: str, option: str,
     words = (program, "run", option, tmp_path / "missing")
     assert "the chart has version 10.0.0" in umbel(*words, "--chart-version=10.0.0", fails=True)
     assert str(tmp_path / "missing") in umbel(*words, "--chart-version=0.2.9", fails=True)
+
+
+def test_a_job_that_began_under_a_newer_hub_is_left_as_it_is() -> None:
+    world = started()
+    own_defaults = world.status["defaults"]
+    world.obj["status"]["defaults"] = "7.1"  # stands for a rollback
+    manifest = world.one("ConfigMap")["data"]
+    world.settle()
+    assert world.said("Progressing") == world.said("SpecAccepted") == ("False", "VersionMismatch")
+    assert world.condition("Progressing")["message"].startswith("the job has Umbel 7.1, and needs a hub of 7.1")
+    assert (world.one("ConfigMap")["data"], world.status["defaults"], world.deleted) == (manifest, "7.1", [])
+    world.obj["status"]["defaults"] = own_defaults
+    world.settle()
+    assert (world.said("Progressing"), world.has("SpecAccepted")) == (("True", "Training"), False)
+
+
+@pytest.mark.parametrize(
+    ("spec", "can_continue"),
+    [
+        ({}, True),
+        ({"privacy": {"differentialPrivacy": {"unit": "Example", "epsilon": 8, "delta": 1e-5, "clip": 1}}}, False),
+    ],
+)
+def test_a_refused_job_is_told_to_continue_only_if_it_can(spec: dict[str, Any], can_continue: bool) -> None:
+    world = started(**spec)
+    world.serve(rounds=2, version="0.9 or older")
+    world.settle()
+    screen = "\n".join(job_screen.lines(world.obj, now=world.now))
+    assert "needs 0.10 or newer" in screen
+    assert ("continueFrom" in screen) == can_continue
