@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import json
 import os
+import socket
 import subprocess
 import sys
 import textwrap
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -114,6 +116,19 @@ def test_draws_of_a_shared_import_leave_the_script_the_same_numbers(
     monkeypatch.setenv("UMBEL_FORK", "0")
     assert found["forked"] == is_forked
     assert found["draws"] == observe(study, "simulate", f"{first}\nimport sklearn")["draws"]
+
+
+def test_simulations_in_threads_keep_their_own_fork_servers() -> None:
+    """The second begins after the first, and ends after it."""
+    first, second = socket.socketpair()
+    other = forks.using(second)
+    with first, second, ThreadPoolExecutor(1) as thread:
+        with forks.using(first):
+            thread.submit(other.__enter__).result()
+            assert forks.for_user_code() is first
+        assert thread.submit(forks.for_user_code).result() is second
+        thread.submit(other.__exit__, None, None, None).result()
+    assert forks.for_user_code() is None
 
 
 HELD = """

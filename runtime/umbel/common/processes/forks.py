@@ -12,6 +12,7 @@ import contextlib
 import os
 import socket
 from collections.abc import Iterator
+from contextvars import ContextVar
 
 VARIABLE = "UMBEL_FORK_SERVER"  # the descriptor of the socket to the fork server for the user's code
 START = b"!"
@@ -33,6 +34,9 @@ class Inherited:
     draws = 0
 
 
+_in_use: ContextVar[socket.socket | None] = ContextVar("fork_server")
+
+
 def inherit() -> None:
     """Takes over the socket that the environment names, if any. This process's own children do not get it."""
     number = os.environ.pop(VARIABLE, "")
@@ -43,18 +47,18 @@ def inherit() -> None:
 
 @contextlib.contextmanager
 def using(server: socket.socket | None) -> Iterator[None]:
-    """Makes ``server`` the fork server for the user's code during the block."""
-    before = Inherited.server
-    Inherited.server = server
+    """Makes ``server`` the fork server for the user's code during the block. Other threads may simulate other jobs,
+    whose imports differ, so it holds only for this one."""
+    before = _in_use.set(server)
     try:
         yield
     finally:
-        Inherited.server = before
+        _in_use.reset(before)
 
 
 def for_user_code() -> socket.socket | None:
     """Returns the socket to the fork server for the user's code; None outside of a local run or a simulation."""
-    return Inherited.server
+    return _in_use.get(Inherited.server)
 
 
 def tell(server: socket.socket, message: bytes) -> None:
