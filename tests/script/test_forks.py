@@ -15,6 +15,7 @@ from typing import Any
 import psutil
 import pytest
 
+import umbel
 from umbel.common.processes import forks
 
 from .study import Study
@@ -80,6 +81,26 @@ def test_a_module_beside_the_script_is_not_hidden_by_one_that_the_fork_server_ha
     (study.folder / "code").mkdir()
     (study.folder / "code/runpy.py").touch()
     assert not observe(study, "simulate", script="code/observer.py")["forked"]
+
+
+def test_a_library_finds_an_optional_module_in_the_jobs_folder(tmp_path: Path, monkeypatch) -> None:
+    (tmp_path / "site").mkdir()
+    (tmp_path / "site/sklearn.py").write_text("import importlib.util; fast = bool(importlib.util.find_spec('speedup'))")
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path / "site"), prepend=os.pathsep)
+    study = Study(tmp_path, [1])
+    (study.folder / "code").mkdir()
+    (study.folder / "code/speedup.py").touch()
+    assert observe(study, "simulate", "import sklearn; more = sklearn.fast", "code/observer.py")["more"] is True
+
+
+def test_a_simulation_runs_no_module_of_the_working_directory(tmp_path: Path, monkeypatch) -> None:
+    study = Study(tmp_path, [1])
+    (study.folder / "observer.py").write_text(OBSERVER.format(first=""))
+    (tmp_path / "signal.py").write_text("open('has-run', 'w')")
+    monkeypatch.chdir(tmp_path)
+    umbel.simulate(study.manifest("observer.py", "{data}"), data={"silo-1": str(study.data["silo-1"])}, out="run")
+    assert not (tmp_path / "has-run").exists()
+    assert json.loads((study.data["silo-1"] / "found.json").read_text())["forked"]
 
 
 @pytest.mark.parametrize(

@@ -49,18 +49,21 @@ def serve(requests: socket.socket, modules: Iterable[str], folders: Sequence[str
 
 
 class _NoUserCode:
-    """An import hook that ends the fork server before it would run a module of the working directory, such as a
-    ``profile.py`` of the user's."""
+    """An import hook that ends the fork server when it looks for a module that the user has, such as a ``profile.py``.
+    It must not run that module, and a library must not conclude that it is missing."""
+
+    def __init__(self, folders: Sequence[str]) -> None:
+        self._folders = folders if sys.flags.safe_path else [*folders, os.getcwd()]
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> None:
-        if path is None and _is_in(name, os.getcwd()):
+        if path is None and any(_is_in(name, folder) for folder in self._folders):
             os._exit(1)
 
 
 def _import(modules: Iterable[str], folders: Sequence[str]) -> None:
     """Imports the modules, and ends this process if forks would then differ from new Pythons."""
     descriptors = len(os.listdir("/proc/self/fd"))
-    guard = _NoUserCode()
+    guard = _NoUserCode(folders)
     sys.meta_path.insert(0, guard)
     with without_collection():
         for name in modules:

@@ -59,10 +59,19 @@ def wanted() -> bool:
 
 class _ForkServer:
     """A running fork server. Its output is discarded: if it fails, the process that is started in place of a fork
-    reports the same error."""
+    reports the same error.
+
+    Args:
+        safe_path: Whether the working directory is left out of ``sys.path``, for the server and all its forks.
+    """
 
     def __init__(
-        self, modules: Sequence[str], folders: Sequence[str] = (), environment: Mapping[str, str] | None = None
+        self,
+        modules: Sequence[str],
+        folders: Sequence[str] = (),
+        environment: Mapping[str, str] | None = None,
+        *,
+        safe_path: bool = False,
     ) -> None:
         self.socket, theirs = map(_above_streams, socket.socketpair(type=socket.SOCK_SEQPACKET))
         with theirs:
@@ -71,6 +80,7 @@ class _ForkServer:
                 "umbel.runner.forking",
                 arguments,
                 {**(environment or variables.for_children()), **NO_THREADS},
+                safe_path=safe_path,
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
@@ -133,8 +143,8 @@ def started(folder: str, scheme: str, spec: Spec) -> Iterator[ForkServers]:
 def for_scripts(folder: str, spec: Spec, environment: Mapping[str, str]) -> Iterator[None]:
     """Runs a fork server for the scripts that this process starts with ``environment`` during the block."""
     is_useful = spec.app.script and wanted()
-    server = _ForkServer(SCRIPT, _folders(folder, spec), environment) if is_useful else contextlib.nullcontext()
-    with server as connection, forks.using(connection):
+    server = _ForkServer(SCRIPT, _folders(folder, spec), environment, safe_path=True) if is_useful else None
+    with server or contextlib.nullcontext() as connection, forks.using(connection):
         yield
 
 
