@@ -152,6 +152,45 @@ def test_simulations_in_threads_keep_their_own_fork_servers() -> None:
     assert forks.for_user_code() is None
 
 
+WORKERS = """
+import multiprocessing, os, sys
+from concurrent.futures import ProcessPoolExecutor
+import numpy as np
+import sklearn
+from umbel import script
+
+class Batch:
+    pass
+
+class Log:
+    def __init__(self):
+        self.descriptor = os.open(f"{sys.argv[1]}/log", os.O_WRONLY | os.O_CREAT)
+
+    def __del__(self, write=os.write):
+        write(self.descriptor, b"ended")
+
+if __name__ == "__main__":
+    assert vars(sklearn.__main__) is globals()
+    for epoch in script.rounds(range(1), dict(w=np.zeros(1)), examples=20):
+        log = Log()
+        with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+            assert type(pool.submit(Batch).result()) is Batch
+"""
+
+
+@pytest.mark.parametrize("switch", ["1", "0"])
+def test_the_script_is_the_main_module_that_libraries_know(tmp_path: Path, monkeypatch, switch: str) -> None:
+    """Its objects are still finalized at its exit, although the fork server has made that module."""
+    (tmp_path / "site").mkdir()
+    (tmp_path / "site/sklearn.py").write_text("import __main__, multiprocessing")
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path / "site"), prepend=os.pathsep)
+    monkeypatch.setenv("UMBEL_FORK", switch)
+    study = Study(tmp_path, [1])
+    (study.folder / "workers.py").write_text(WORKERS)
+    assert study.simulate("workers.py", "{data}").outcome == "Complete"
+    assert (study.data["silo-1"] / "log").read_text() == "ended"
+
+
 HELD = """
 import os, pathlib, signal, subprocess, sys
 import numpy as np

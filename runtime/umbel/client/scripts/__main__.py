@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+import builtins
 import contextlib
 import io
 import mmap
 import os
-import runpy
 import signal
 import socket
 import sys
@@ -14,6 +14,7 @@ import traceback
 from bdb import BdbQuit
 from collections.abc import Callable
 from dataclasses import replace
+from importlib.machinery import SourceFileLoader
 from typing import Any
 
 import numpy as np
@@ -79,7 +80,7 @@ def main() -> int:
             if process.started_by is StartedBy.SIMULATION:  # another silo's script gets the GPU in the meantime
                 silo.before_waiting = release_cache
             script._run = EvaluatingRun(silo) if start.role == "Evaluate" else LoopRun(silo)
-            runpy.run_path(file, run_name="__main__")
+            _run_as_main(file)
     except KeyboardInterrupt:
         raise
     except BaseException as error:
@@ -100,6 +101,17 @@ def main() -> int:
         silo.send(_failed(error, os.path.basename(file))._replace(text=f"{os.path.basename(file)}: {error}"))
         return 1
     return 0
+
+
+def _run_as_main(file: str) -> None:
+    """Runs the script in the module that has always been ``__main__``. `runpy` would make another, but libraries keep
+    the one that they find at their import, and multiprocessing looks there for the classes of its workers' results."""
+    loader = SourceFileLoader("__main__", file)
+    scope = vars(sys.modules["__main__"])
+    scope.clear()
+    scope.update(dict.fromkeys(("__doc__", "__package__", "__spec__", "__cached__")))
+    scope.update(__name__="__main__", __file__=file, __loader__=loader, __builtins__=builtins)
+    exec(compile(loader.get_data(file), file, "exec", dont_inherit=True), scope)
 
 
 def _end_after_error(error: BaseException, silo: ClientLink, name: str) -> None:
@@ -168,4 +180,6 @@ def _describe_error(error: BaseException, name: str, failure: Failure) -> EndedB
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    from umbel.client.scripts import __main__ as entry  # under its own name, since the script takes over this module
+
+    sys.exit(entry.main())

@@ -14,6 +14,7 @@ import socket
 import sys
 from collections.abc import Iterable, Sequence
 from importlib.machinery import PathFinder
+from types import ModuleType
 from typing import Any
 
 from umbel.common.imports import without_collection
@@ -99,8 +100,8 @@ def _run_as_main(name: str, arguments: Sequence[str]) -> None:
     spec: Any = importlib.util.find_spec(name)
     if spec.submodule_search_locations:
         spec = importlib.util.find_spec(f"{name}.__main__")
-    module = sys.modules["__main__"] = importlib.util.module_from_spec(spec)
-    module.__name__ = "__main__"
+    module = sys.modules["__main__"]
+    vars(module).update(vars(importlib.util.module_from_spec(spec)), __name__="__main__")
     sys.argv = [spec.origin, *arguments]
     exec(spec.loader.get_code(spec.name), vars(module))
 
@@ -108,6 +109,9 @@ def _run_as_main(name: str, arguments: Sequence[str]) -> None:
 def main() -> None:
     lifeline.hold()
     descriptor, modules, folders, _ = sys.argv[1:]
+    # Libraries keep the `__main__` that they find at their import, so that has to be the one in which a fork runs.
+    sys.modules["__main__"] = ModuleType("__main__")
+    sys.modules["__main__"].__file__ = __file__
     request = serve(socket.socket(fileno=int(descriptor)), modules.split(","), json.loads(folders))
     # The fork ends as every Python does: it waits for its threads, runs its exit handlers and flushes its files.
     _run_as_main(request.module, request.arguments)
