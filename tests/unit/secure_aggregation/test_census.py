@@ -93,11 +93,14 @@ def test_a_silo_sends_nothing_to_a_server_that_wants_no_census(pins) -> None:
     assert "without a census" in silo.objections[0]
 
 
-class Short(Case):
-    total = 2
+@pytest.mark.parametrize(("cohort", "published"), [(1, {"loss": 0.75}), (3, {})])
+def test_only_a_cohort_of_one_releases_a_mean_that_lacks_a_silo(
+    tmp_path: Path, monkeypatch, cohort: int, published: dict[str, float]
+) -> None:
+    class Short(Case):
+        total = 2
+        min_cohort = cohort
 
-
-def test_a_job_releases_the_mean_of_the_silos_that_have_a_value(tmp_path: Path, monkeypatch) -> None:
     class Mixed(MaskedDeployment):
         def sealed(self, name: str, task: pb.Task, result):
             if task.phase == pb.EVALUATE and name == "b":
@@ -106,5 +109,5 @@ def test_a_job_releases_the_mean_of_the_silos_that_have_a_value(tmp_path: Path, 
 
     monkeypatch.setattr(problem, "held_out_loss", lambda *_: 0.75)
     (played := Mixed(Short(masks="Quorum"), tmp_path)).run()
-    assert [it["evaluate"] for it in played.board.rounds] == [{"loss": 0.75}] * 2
+    assert [it["evaluate"] for it in played.board.rounds] == [published] * 2
     assert not any(b"loss" in message for message in played.seen)

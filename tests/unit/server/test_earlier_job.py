@@ -13,6 +13,7 @@ from umbel.job import resolve
 from umbel.manifest.changes import state_settings
 from umbel.rounds.early_stopping import EarlyStopping
 from umbel.rounds.saved_state import SavedState
+from umbel.server.released_rounds import ReleasedRounds
 from umbel.server.storage import earlier_job
 from umbel.server.storage.checkpoint_store import CheckpointStore
 from umbel.tensors.layout import Layout
@@ -34,7 +35,8 @@ def test_only_an_intact_best_model_is_taken_over(
     layout, file = Layout.of({"w": np.zeros(1)}, ()), tmp_path / "earlier/best/model-000002.safetensors"
     earlier, own = (CheckpointStore(tmp_path / name / "checkpoints", name, 1) for name in ("earlier", "own"))
     best = {"path": f"/state/best/{file.name}", "digest": f"sha256:{hashlib.sha256(b'best').hexdigest()}"}
-    earlier.save(3, layout.empty(), layout, {}, {"engine": SavedState(committed=3).to_json(), "board": {"best": best}})
+    state = {"engine": SavedState(committed=3).to_json(), "board": ReleasedRounds(best=best).to_json()}
+    earlier.save(3, layout.empty(), layout, {}, state)
     file.parent.mkdir()
     if content:
         file.write_bytes(content)
