@@ -81,7 +81,8 @@ class InitialEvaluation:
         if self.is_missing:
             return {
                 NO_INITIAL_METRICS: "spec.evaluation.initial: the initial model has no metrics; check the silos' logs, "
-                "spec.evaluation.timeoutSeconds, the privacy thresholds, and whether repeats have used up its budget"
+                "spec.evaluation.timeoutSeconds, and the privacy thresholds; under differential privacy, the silos may "
+                "hold out too few examples for the noise, or repeats may have used up its budget"
             }
         if self.worse_in_a_row >= (1 if ended else WORSE_IN_A_ROW):
             # An evaluation that lacks a silo publishes only its loss.

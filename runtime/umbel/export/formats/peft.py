@@ -35,9 +35,9 @@ LOADERS = {
     "FEATURE_EXTRACTION": peft.AutoPeftModelForFeatureExtraction,
 }
 ADVICE = (
-    "Keep the arguments of this call, since an adapter's folder cannot store them. transformers may report that the "
-    "base lacks a head, which is harmless: the adapter brings it. For `pipeline` or a model server, ask for an export "
-    "with `--merge`."
+    "Keep the arguments of this call, since an adapter's folder cannot store them. If the adapter has a head of its "
+    "own, transformers may report that the base lacks it, which is harmless. For `pipeline` or a model server, ask for "
+    "an export with `--merge`."
 )
 # Keys of a config that change no prediction, or that loading sets by itself.
 NO_OPTIONS = ("architectures", "dtype", "label2id", "transformers_version", "use_cache", "vocab_size")
