@@ -20,6 +20,7 @@ from umbel.runner.planning.option_checks import check_readable
 from umbel.runner.remote.bundle import RunBundle, SiloTerms
 from umbel.runner.remote.hosting import host_and_port
 from umbel.runner.remote.silo import RemoteSilo, check_code
+from umbel.runner.table_checks import check_joining
 from umbel.tensors.placeholder import is_placeholder_file
 from umbel.wire import address
 
@@ -66,6 +67,7 @@ def join_command(
     silo.claim()
     note = partial(click.echo, err=True)
     with locked(silo.path, "umbel join"):
+        check_joining(terms, path, silo.path / "state")
         silo.unpack()
         silo.check_server()
         click.echo(f"{terms.job}: {terms.silo} of the run at {bundle.address}, in {short(silo.path)}")

@@ -19,7 +19,7 @@ from umbel.manifest.stored import warn_of_changes
 from umbel.report import records
 from umbel.report.units import quoted, short
 from umbel.rounds.reasons import SCRIPTS_ENDED, SOME_SCRIPTS_ENDED
-from umbel.runner import datasets, final_rows, tables
+from umbel.runner import datasets, final_rows, table_checks, tables
 from umbel.runner.directory import RunDirectory, fresh_path
 from umbel.runner.forking import servers
 from umbel.runner.local import last_round, opening_lines, run_job, write_results
@@ -102,17 +102,15 @@ def run_command(
         _refuse_dry_run_options(link, try_train, try_restart)
     servers.wanted()  # a wrong UMBEL_FORK is reported before anything is written
     if resume is not None:
-        if job is not None or out is not None or dry_run or table or names or ranks:
+        if job is not None or out is not None or dry_run or names or ranks:
             raise click.UsageError(
                 "--resume DIR reads the job and its settings from DIR; omit JOB, --out and --dry-run"
-                + (", --table and --names" if table or names else "")
+                + (", and --names" if names else "")
                 + (", and --ranks" if ranks else "")
             )
         if remote:
             raise click.UsageError("--resume DIR leaves each silo on its machine, where its state is; omit --remote")
-        return _resume(
-            resume, rounds=rounds, data=data, eligibility=eligibility, silo=silo, port=port, listen=listen, quiet=quiet
-        )
+        return _resume(resume, rounds, data, table, eligibility, silo=silo, port=port, listen=listen, quiet=quiet)
     if job is None:
         raise click.UsageError("specify a manifest (umbel run job.yaml) or a run to continue (--resume DIR)")
     loaded, text = option_checks.for_rounds(option_checks.read_job(job), job, rounds)
@@ -130,6 +128,7 @@ def run_command(
     if dry_run:
         from umbel.cli.dry_run import render_plan  # imports numpy, which runs do not need
 
+        table_checks.check_new(loaded, paths, settings)
         click.echo(
             render_plan(
                 job,
@@ -172,6 +171,7 @@ def _resume(
     path: Path,
     rounds: int | None,
     data: tuple[str, ...],
+    table: tuple[str, ...],
     eligibility: tuple[str, ...],
     silo: str,
     port: int,
@@ -197,6 +197,9 @@ def _resume(
             raise CliError(f"{path} is Complete; its model is {run.model}{advice}")
         run.facts.listen = listen or run.facts.listen
         loaded = _reopen(run, data, eligibility, silo, port)
+        settings = tables.with_encodings(run.facts.tables, loaded, table)
+        table_checks.check_resumed(run, loaded, settings)
+        run.facts.tables = settings
         earlier = {}
         if rounds is not None:
             earlier = extend(run, rounds)

@@ -29,6 +29,19 @@ def from_options(job: FederatedJob, files: Sequence[str], names: Sequence[str]) 
     return _check_offered(job, checked(tables, "--table"))
 
 
+def with_encodings(earlier: Tables, job: FederatedJob, files: Sequence[str]) -> Tables:
+    """Returns a stopped run's settings with the `encoding` of each ``--table``. Raises CliError and JobError."""
+    tables = dict(earlier)
+    for dataset, file in _by_dataset(job, "--table", files):
+        given = from_file(Path(file))
+        kept = tables.get(dataset, {})
+        changed = [name for name, value in given.items() if name != "encoding" and kept.get(name) != value]
+        if changed:
+            raise CliError(f"--table {file}: a resumed run can change only `encoding`; remove `{changed[0]}`")
+        tables[dataset] = kept | given
+    return tables
+
+
 def from_file(file: Path) -> dict[str, Any]:
     """Reads the settings of one table. Raises CliError and JobError."""
     return checked({"": dict(mapping(file))}, f"--table {file}")[""]

@@ -249,7 +249,7 @@ def table_of(ctx: QuestionContext) -> Table:
         if ctx.dataset.path is None:
             raise TableError("TableUnreadable", f"the dataset {ctx.dataset.name} has no path", "no table was specified")
         kept = ctx.state_dir and ctx.state_dir / DIGEST_FILE
-        digest = kept.read_text() if kept and kept.exists() else None
+        digest = kept_digest(ctx.state_dir) if ctx.state_dir else None
         table = Table.open(ctx.dataset.path, (ctx.analysis or {}).get("columns", {}), ctx.table, digest=digest)
         table.log_warnings(ctx.dataset.name)
         if kept and digest is None:
@@ -259,6 +259,12 @@ def table_of(ctx: QuestionContext) -> Table:
     found: Table = ctx.cache[Table]
     found.check_unchanged()
     return found
+
+
+def kept_digest(state: Path) -> str | None:
+    """Returns the digest of the table with which a silo began the job, or None if it has not read one yet."""
+    file = state / DIGEST_FILE
+    return file.read_text() if file.exists() else None
 
 
 def file_at(path: Path, settings: TableSettings) -> Path:

@@ -23,7 +23,7 @@ from umbel.tables.errors import TableError
 from umbel.tables.settings import TableSettings
 from umbel.tables.source import HEADER_ROWS, Block, find_header, names_in, positions
 from umbel.tables.summary_rows import SummaryRowSearch
-from umbel.tables.text_stream import MAX_ROW_BYTES, NOT_TEXT, open_text
+from umbel.tables.text_stream import MAX_ROW_BYTES, not_text, open_text
 from umbel.tables.totals import check_labeled_row
 from umbel.tables.wide_rows import UnsplitRow, mask_quoted_delimiters
 
@@ -58,7 +58,7 @@ class TextFile:
             head = _head_of(file)
         start = "".join(head)[:1024]
         if start.count("\0") > len(start) / 8:  # valid UTF-8, but binary data, or UTF-16 without a byte-order mark
-            raise TableError("TableUnreadable", NOT_TEXT)
+            raise not_text()
         if not any(line.strip() for line in head):
             raise TableError("TableUnreadable", "the file is empty")
         given = settings.delimiter or ("\t" if settings.format == "tsv" else None)

@@ -14,25 +14,67 @@ from umbel.tables.archives import bytes_of
 from umbel.tables.errors import TableError
 
 MAX_ROW_BYTES = 16 << 20
-NOT_TEXT = (
-    "this is not CSV, TSV, Parquet or xlsx; save it in one of these formats, or set `encoding: utf-16-le` if it is "
-    "UTF-16 without a byte-order mark"
-)
 ESCAPED_BYTE = re.compile("[\udc80-\udcff]")  # what `surrogateescape` makes of a byte that does not decode
+# For each byte-order mark, the encodings that agree with it. A message recommends the first.
+MARKS = {
+    codecs.BOM_UTF32_LE: ("utf-32", "utf-32-le"),  # begins with the mark of UTF-16, and so comes before it
+    codecs.BOM_UTF32_BE: ("utf-32", "utf-32-be"),
+    codecs.BOM_UTF16_LE: ("utf-16", "utf-16-le"),
+    codecs.BOM_UTF16_BE: ("utf-16", "utf-16-be"),
+    codecs.BOM_UTF8: ("utf-8", "utf-8-sig"),
+}
+
+
+class WrongEncoding(TableError):
+    """The error for a file that is not text in the expected encoding.
+
+    Args:
+        setting: The remedy that leaves the file as it is.
+        conversion: The remedy that changes the file, if there is one.
+    """
+
+    def __init__(self, fault: str, setting: str, conversion: str = "") -> None:
+        super().__init__("TableUnreadable", f"{fault}; {', or '.join(filter(None, (conversion, setting)))}")
+        self.conversion = conversion
+
+    @property
+    def text_without_conversion(self) -> str:
+        """The message for a job that has begun, whose file must not change."""
+        return self.text.replace(f"; {self.conversion}, or ", "; ")
+
+
+def not_text() -> WrongEncoding:
+    setting = "set `encoding: utf-16-le` if it is UTF-16 without a byte-order mark"
+    return WrongEncoding("this is not CSV, TSV, Parquet or xlsx", setting, "save it in one of these formats")
 
 
 @contextlib.contextmanager
 def open_text(path: Path, encoding: str) -> Iterator[IO[str]]:
     """Yields the decompressed text. Reading raises `TableError` at a line that is too long or does not decode."""
+    _check_mark(path, encoding)
     try:
         with _open(path, encoding, errors="strict") as file:
             yield file
     except UnicodeError:
-        text = (
-            f"line {_find_undecodable_line(path, encoding)} is not {encoding} text; save the table as CSV in UTF-8, or "
-            "set `encoding` to the file's encoding, such as cp1252 or utf-16, which Excel writes"
-        )
-        raise TableError("TableUnreadable", text) from None
+        raise WrongEncoding(
+            f"line {_find_undecodable_line(path, encoding)} is not {encoding} text",
+            "set `encoding` to the file's encoding, such as cp1252 or utf-16, which Excel writes",
+            "save the table as CSV in UTF-8",
+        ) from None
+
+
+def _check_mark(path: Path, encoding: str) -> None:
+    """Refuses a byte-order mark that contradicts the encoding. cp1252 would decode such a file, to the wrong text."""
+    with bytes_of(path) as file:
+        start = file.read(len(codecs.BOM_UTF32))
+    name = codecs.lookup(encoding).name
+    agreeing = next((names for mark, names in MARKS.items() if start.startswith(mark)), ())
+    if agreeing and name not in agreeing:
+        fault = f"the file has the byte-order mark of {agreeing[0]}, but is read as {encoding}"
+        raise WrongEncoding(fault, f"set `encoding: {agreeing[0]}`")
+    if start and not agreeing and name in ("utf-16", "utf-32"):
+        setting = f"set `encoding: {name}-le` if it is {name.upper()} from Windows, or else the file's encoding"
+        raise WrongEncoding(f"the file has no byte-order mark, which {encoding} needs", setting)
 
 
 def _open(path: Path, encoding: str, errors: str) -> IO[str]:

@@ -102,11 +102,14 @@ def test_text_needs_no_setting(tmp_path, monkeypatch, form, chunk):
     np.testing.assert_equal(read(tmp_path / "t.csv"), EXPECTED)
 
 
-@pytest.mark.parametrize("encoding", ["cp1252", "utf-16", "utf-16-le"])
-def test_another_encoding_is_read_only_if_it_is_declared(tmp_path, encoding):
+@pytest.mark.parametrize(
+    ("encoding", "remedy"),
+    [("cp1252", "` .* cp1252 or utf-16"), ("utf-16", ": utf-16`"), ("utf-16-le", "` .* cp1252 or utf-16")],
+)
+def test_another_encoding_is_read_only_if_it_is_declared(tmp_path, encoding, remedy):
     (tmp_path / "t.csv").write_bytes(text(delimiter="\t", lineterminator="\r\n").encode(encoding))
     np.testing.assert_equal(read(tmp_path / "t.csv", encoding=encoding), EXPECTED)
-    with pytest.raises(TableError, match=r"set `encoding` .* cp1252 or utf-16"):
+    with pytest.raises(TableError, match=f"set `encoding{remedy}"):
         read(tmp_path / "t.csv")
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import os
 import subprocess
 import sys
@@ -92,6 +93,33 @@ def test_one_byte_that_is_not_utf_8_is_refused_with_its_line_which_stays_in_the_
     assert "line 5002 is not utf-8 text" in error.text
     assert "cp1252 or utf-16" in error.text
     assert error.public == "TableUnreadable"
+
+
+@pytest.mark.parametrize("pack", [bytes, gzip.compress])
+@pytest.mark.parametrize(
+    ("mark", "written", "declared", "needed"),
+    [
+        ("\ufeff", "utf-8", "cp1252", "utf-8"),
+        ("\ufeff", "utf-8", "utf-16-le", "utf-8"),
+        ("\ufeff", "utf-16-le", "cp1252", "utf-16"),
+        ("\ufeff", "utf-16-be", "utf-16-le", "utf-16"),
+        ("\ufeff", "utf-32-le", "utf-16", "utf-32"),
+        ("", "utf-16-le", "utf-16", "utf-16-le"),
+    ],
+)
+def test_the_byte_order_mark_must_agree_with_the_encoding(tmp_path, pack, mark, written, declared, needed):
+    path = tmp_path / "t.csv"
+    path.write_bytes(pack(f"{mark}id,age,sex\nä,1,f\n".encode(written)))
+    error = refusal(path, encoding=declared)
+    assert error.public == "TableUnreadable"
+    assert f"set `encoding: {needed}`" in error.text
+    assert Table.open(path, COLUMNS, {"encoding": needed}).rows == 1
+
+
+@pytest.mark.parametrize("encoding", ["UTF8", "utf-16-le", "UTF-16BE"])
+def test_a_byte_order_mark_that_agrees_is_no_part_of_the_header(tmp_path, encoding):
+    (tmp_path / "t.csv").write_bytes('\ufeff"age","sex"\n1,f\n'.encode(encoding))
+    assert Table.open(tmp_path / "t.csv", COLUMNS, {"encoding": encoding}).rows == 1
 
 
 def test_a_category_named_total_is_no_footer(tmp_path):
