@@ -16,7 +16,7 @@ from peft import LoraConfig
 from tokenizers import Tokenizer, models, pre_tokenizers
 from torch.nn.functional import cross_entropy, logsigmoid
 from transformers import BitsAndBytesConfig, LlamaConfig, LlamaForCausalLM, PreTrainedTokenizerFast, PrinterCallback
-from trl import DPOConfig, DPOTrainer, KTOConfig, KTOTrainer, SFTConfig, SFTTrainer
+from trl import DPOConfig, DPOTrainer, KTOConfig, KTOTrainer, SFTConfig, SFTTrainer, pack_dataset
 
 from umbel.sdk.api import WrongResult
 
@@ -128,4 +128,15 @@ def test_a_setting_that_breaks_epsilon_is_refused(tmp_path: Path, code: str, set
     with pytest.raises(WrongResult) as refused:
         silo.run(lambda: make(**settings))
     assert refused.value.code.name == code
+    assert not silo.answers
+
+
+@pytest.mark.parametrize("name", ["train_dataset", "eval_dataset"])
+def test_rows_that_the_script_has_packed_are_refused(tmp_path: Path, name: str) -> None:
+    trainer = make()
+    setattr(trainer, name, pack_dataset(getattr(trainer, name).select_columns(["input_ids", "labels"]), 128))
+    silo = PrivateSilo(tmp_path)
+    with pytest.raises(WrongResult) as refused:
+        silo.run(lambda: trainer)
+    assert refused.value.code.name == "PrivatePacking"
     assert not silo.answers

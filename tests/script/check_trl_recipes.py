@@ -148,3 +148,14 @@ def test_dpo_accepts_a_new_adapter_with_other_random_factors() -> None:
     silo = PlayedSilo(starts_from_file=True)
     silo.fetch = lambda _: iter((silo.model if silo.steps else new).items())
     assert play(silo, "dpo").state.log_history[0]["loss"] == pytest.approx(math.log(2))
+
+
+@pytest.mark.parametrize(
+    ("features", "code"), [("dpo sync", "ReferenceModelMoves"), ("sft best", "PerplexityMaximized")]
+)
+def test_a_setting_that_gives_a_wrong_model_is_refused(features: str, code: str) -> None:
+    silo = PlayedSilo()
+    with pytest.raises(WrongResult) as refusal:
+        play(silo, features)
+    assert refusal.value.code.name == code
+    assert not silo.counts

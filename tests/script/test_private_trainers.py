@@ -10,13 +10,15 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import numpy as np
 import pytest
 import torch
 from language_models import list_trl_variables
 from opacus.accountants.analysis.rdp import compute_rdp
-from transformers import EarlyStoppingCallback, Trainer, TrainerCallback
+from transformers import EarlyStoppingCallback, Seq2SeqTrainer, Seq2SeqTrainingArguments, Trainer, TrainerCallback
+from transformers.trainer_callback import ExportableState
 
 from umbel import script
 from umbel.script.messages import LoopReached, Trained
@@ -24,7 +26,7 @@ from umbel.sdk.api import Unsupported, WrongResult
 from umbel.sdk.bounded_counts import BoundedCounts
 
 from .played_silo import assert_equal
-from .private_silo import ROWS, GradientCheck, Line, PrivateSilo, line_trainer, without_noise
+from .private_silo import QUIET, ROWS, GradientCheck, Line, PrivateSilo, line_trainer, without_noise
 
 pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("default")]
 
@@ -97,6 +99,17 @@ def test_a_restart_is_exact_and_reads_rows_only_for_a_task(tmp_path: Path, kills
     assert len(trained_in) - examples == (1 if "kills" in kills else 2) * examples
 
 
+def test_a_simulated_restart_is_exact_with_dropout(tmp_path: Path) -> None:
+    class Dropping(Line):
+        def forward(self, x: torch.Tensor, labels: torch.Tensor) -> dict[str, torch.Tensor]:
+            return super().forward(torch.nn.functional.dropout(x, training=self.training), labels)
+
+    whole, killed = PrivateSilo(tmp_path / "whole", clip=20), PrivateSilo(tmp_path / "killed", clip=20, kills=[1])
+    for silo in (whole, killed):
+        silo.run(lambda: line_trainer(given={"model": Dropping()}))
+    assert_equal(killed.model, whole.model)
+
+
 def test_a_repeated_attempt_gets_the_same_update(tmp_path: Path) -> None:
     class Repeating(PrivateSilo):
         def answer(self, answer: Any, tensors: Any = (), save: Any = None) -> None:
@@ -128,6 +141,28 @@ def test_neither_a_deadline_nor_a_callback_cuts_a_round_short(tmp_path: Path) ->
     assert silo.steps == [(2, 2), (2, 2)]
 
 
+def test_a_stop_at_the_end_of_an_epoch_waits_for_the_end_of_the_round(tmp_path: Path) -> None:
+    """An epoch has 6 steps, so it ends within round 2."""
+
+    class OneEpoch(TrainerCallback):
+        def on_epoch_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
+            control.should_training_stop = True
+
+    silo = PrivateSilo(tmp_path)
+    silo.run(lambda: line_trainer(given={"callbacks": [OneEpoch()]}, max_steps=12, eval_steps=4))
+    assert silo.steps == [(4, 4), (4, 4)]
+
+
+def test_a_callback_that_a_restart_has_restored_cannot_cut_a_round_short(tmp_path: Path) -> None:
+    class Saved(StopAt, ExportableState):
+        def state(self) -> dict[str, Any]:
+            return {"args": {"step": 3}, "attributes": {}}
+
+    silo = PrivateSilo(tmp_path, kills=[1])
+    silo.run(lambda: line_trainer(given={"callbacks": [Saved(3)]}))
+    assert silo.steps == [(2, 2), (2, 2)]
+
+
 def test_the_jobs_last_round_ends_a_longer_training(tmp_path: Path) -> None:
     silo = PrivateSilo(tmp_path, total=2)
     trainer = silo.run(line_trainer)
@@ -153,9 +188,19 @@ def test_callbacks_see_only_noisy_and_pooled_values(tmp_path: Path) -> None:
         def on_evaluate(self, *_: Any, metrics: Any, **__: Any) -> None:
             seen.append(dict(metrics))
 
+        on_predict = on_evaluate
+
+    def main() -> Any:
+        trainer = script.attach(line_trainer(given=given, logging_steps=1))
+        assert trainer.evaluate()["eval_exact"] == 1
+        trainer.train()
+        assert trainer.evaluate(ROWS[5:])["eval_exact"] == 1
+        assert trainer.predict(ROWS).metrics["test_exact"] == 1
+        return trainer
+
     given = {"callbacks": [Tracker()], "compute_metrics": lambda _: {"exact": 1.0}}
     silo = PrivateSilo(tmp_path, published=lambda round_: 10.0 + round_)
-    trainer = silo.run(lambda: line_trainer(given=given, logging_steps=1), lambda trainer: trainer.evaluate(ROWS[5:]))
+    trainer = silo.run_script(main)
     for entries in (seen, trainer.state.log_history):
         names = {name for entry in entries for name, value in entry.items() if not math.isnan(value)}
         assert names - {"step"} == {"epoch", "learning_rate", "grad_norm", "train_runtime", "eval_loss"}
@@ -179,6 +224,59 @@ def test_each_held_out_example_counts_at_most_the_range(tmp_path: Path, when: st
     examples, metrics = silo.validations[-1]
     assert isinstance(metrics["loss"], BoundedCounts)
     assert (examples, metrics["loss"].shares[0]) == (5, pytest.approx(np.mean(errors) / 20, rel=1e-5))
+
+
+def read_loss(silo: PrivateSilo) -> float:
+    return float(silo.validations[-1].metrics["loss"].shares[0] * 20)
+
+
+def measure_loss(silo: PrivateSilo) -> float:
+    """That of the last model on the held-out rows of `line_trainer`."""
+    return float(np.mean([(row["x"].numpy() @ silo.model["weight"] - float(row["labels"])) ** 2 for row in ROWS[:5]]))
+
+
+def test_drop_last_drops_no_held_out_example(tmp_path: Path) -> None:
+    silo = PrivateSilo(tmp_path)
+    assert silo.run(lambda: line_trainer(dataloader_drop_last=True)).args.dataloader_drop_last
+    assert read_loss(silo) == pytest.approx(measure_loss(silo), rel=1e-5)
+
+
+def test_no_workers_are_started_for_single_held_out_examples(tmp_path: Path) -> None:
+    def collate(rows: Any) -> Any:
+        assert torch.utils.data.get_worker_info() is None
+        return torch.utils.data.default_collate(rows)
+
+    silo = PrivateSilo(tmp_path, total=1, kind="evaluate")
+    workers = {"dataloader_num_workers": 1, "dataloader_prefetch_factor": 2, "dataloader_persistent_workers": True}
+    with mock.patch.object(script, "_role", "Evaluate"):
+        silo.run(lambda: line_trainer(given={"data_collator": collate}, **workers))
+    assert read_loss(silo) == pytest.approx(measure_loss(silo), rel=1e-5)
+
+
+def test_a_collator_may_draw_random_labels(tmp_path: Path) -> None:
+    """As that of a masked language model does."""
+
+    def collate(rows: Any) -> Any:
+        return torch.utils.data.default_collate(rows) | {"labels": 2 * torch.randn(len(rows))}
+
+    silo = PrivateSilo(tmp_path)
+    silo.run(lambda: line_trainer(given={"data_collator": collate}))
+    assert len(silo.validations) == 3
+
+
+def test_a_model_from_model_init_is_evaluated_after_the_training(tmp_path: Path) -> None:
+    silo = PrivateSilo(tmp_path, total=3)
+    given = {"model": None, "model_init": lambda: Line()}
+    silo.run(lambda: line_trainer(given=given, eval_strategy="no"), lambda trainer: trainer.evaluate(), steps=2)
+    assert read_loss(silo) == pytest.approx(measure_loss(silo), rel=1e-5)
+
+
+def test_evaluate_takes_the_options_of_a_seq2seq_trainer(tmp_path: Path) -> None:
+    arguments = Seq2SeqTrainingArguments("out", num_train_epochs=1, **QUIET)
+    trainer = Seq2SeqTrainer(Line(), arguments, train_dataset=ROWS, eval_dataset=ROWS[:5])
+    silo = PrivateSilo(tmp_path, total=1)
+    silo.run(lambda: trainer, lambda trainer: trainer.evaluate(num_beams=2))
+    assert read_loss(silo) == pytest.approx(measure_loss(silo), rel=1e-5)
 
 
 def change_weights(trainer: Any) -> None:

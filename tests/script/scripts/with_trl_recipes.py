@@ -39,6 +39,10 @@ for strategy in features & {"bfd", "wrapped"}:
 options = {"peft_config": LoraConfig(r=4, lora_alpha=8, target_modules="all-linear", task_type="CAUSAL_LM")}
 if "qlora" in features:
     options["quantization_config"] = BitsAndBytesConfig(load_in_4bit=True, bnb_4bit_quant_type="nf4")
+if "best" in features:
+    settings |= {"metric_for_best_model": "perplexity", "load_best_model_at_end": True, "save_strategy": "epoch"}
+if "sync" in features:  # which is not for adapters
+    settings["sync_ref_model"], options = True, {}
 model = base
 if "adapter" in features:  # `base` is the export of an earlier job
     model, options = AutoPeftModelForCausalLM.from_pretrained(base, is_trainable=True), {}

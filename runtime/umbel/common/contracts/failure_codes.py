@@ -195,6 +195,16 @@ REFERENCE_MODEL_DIFFERS: Final = _define(
     "remove spec.model.initial, and load the folder of `umbel export` in the script, an adapter with "
     "AutoPeftModelForCausalLM.from_pretrained(FOLDER, is_trainable=True)",
 )
+REFERENCE_MODEL_MOVES: Final = _define(
+    "ReferenceModelMoves",
+    "sync_ref_model would give each silo a reference model of its own, which a restart would reset",
+    "set sync_ref_model=False",
+)
+PERPLEXITY_MAXIMIZED: Final = _define(
+    "PerplexityMaximized",
+    "the trainer would take the model with the highest perplexity for the best one",
+    "set greater_is_better=False",
+)
 
 # ---- the length of a script
 
@@ -215,7 +225,7 @@ PRIVATE_SCRIPT_KIND: Final = _define(
 PRIVATE_PACKING: Final = _define(
     "PrivatePacking",
     "packing joins several examples in one row, but DP-SGD has to sample and clip each by itself",
-    "set packing=False and eval_packing=False",
+    "set packing=False and eval_packing=False, and do not call `pack_dataset`",
 )
 PRIVATE_STREAM: Final = _define(
     "PrivateStream",

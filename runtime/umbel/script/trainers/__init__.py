@@ -49,11 +49,13 @@ def attach(trainer: Any, run: TrainerRun) -> None:
         if module != "transformers":
             raise WrongResult(PRIVATE_SCRIPT_KIND, f"a {type(trainer).__name__} of {package}")
         module = "private_transformers"
-    run_training = importlib.import_module(f"{__name__}.{module}").run_training
+    adapter = importlib.import_module(f"{__name__}.{module}")
+    if run.is_private:
+        adapter.hide_exact_values(trainer)
     original: Callable[..., Any] = getattr(trainer, method)
 
     def attached(*args: Any, **kwargs: Any) -> Any:
         with run.fitting(method):
-            return run_training(run, trainer, package, original, *args, **kwargs)
+            return adapter.run_training(run, trainer, package, original, *args, **kwargs)
 
     setattr(trainer, method, attached)

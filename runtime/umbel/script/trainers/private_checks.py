@@ -15,6 +15,7 @@ from torch.utils.data import IterableDataset
 
 from umbel.common.contracts import failure_codes as codes
 from umbel.common.contracts.failure_codes import FailureCode
+from umbel.script.trainers.trl_recipes import has_packed_rows
 from umbel.sdk.api import WrongResult
 from umbel.sdk.loaders import length_of
 
@@ -86,6 +87,8 @@ def _find_evaluation_faults(trainer: Any, ranks: int) -> Iterator[Finding]:
     yield comparing, codes.PRIVATE_COMPARING_LOSS, f"loss_type={min(comparing, default='')!r}"
     for setting in ("packing", "eval_packing"):
         yield getattr(args, setting, False), codes.PRIVATE_PACKING, f"{setting}=True"
+    for name in ("train_dataset", "eval_dataset"):
+        yield has_packed_rows(getattr(trainer, name)), codes.PRIVATE_PACKING, f"{name} has packed rows"
     yield isinstance(trainer.eval_dataset, dict), codes.PRIVATE_SEVERAL_DATASETS, ""
     yield _is_stream(trainer.eval_dataset), codes.PRIVATE_STREAM, "eval_dataset"
 

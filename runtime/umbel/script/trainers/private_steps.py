@@ -8,7 +8,6 @@ example is padded, and the loss cannot mix examples. The private ``_prepare_inpu
 from __future__ import annotations
 
 import contextlib
-import itertools
 import math
 from collections.abc import Iterator
 from dataclasses import replace
@@ -26,7 +25,7 @@ from umbel.script.trainers.private_run import PrivateRun
 from umbel.script.trainers.run import RunState
 from umbel.sdk.api import WrongResult
 from umbel.sdk.call import Call
-from umbel.sdk.context import Context, call_of, changed
+from umbel.sdk.context import Context, call_of, changed, seed_call
 
 
 class PrivateSteps:
@@ -79,7 +78,7 @@ class PrivateSteps:
     def begin_round(self, number: int, planned: int) -> None:
         self._context = self._make_context(number)
         self._training = self._make_training(self._context, planned)
-        self._batches = itertools.chain.from_iterable(itertools.repeat(self._training.batches))
+        self._batches = self._draw_batches()
         self._guard.enter_context(self._training.guarded())
 
     def confirm_round(self) -> float:
@@ -99,6 +98,13 @@ class PrivateSteps:
 
     def load_optimizer(self, path: Path) -> None:
         self._trainer.optimizer.load_state_dict(torch.load(path, map_location="cpu", weights_only=True))
+
+    def _draw_batches(self) -> Iterator[Iterator[UnitGroup]]:
+        # A repeated round draws nothing for dropout, so a simulated round must not continue the last one's numbers.
+        # In a real silo, the batches replace this seed with a secret.
+        seed_call(self._context)
+        while True:
+            yield from self._training.batches
 
     def _make_context(self, number: int) -> Context:
         privacy = self._run.privacy

@@ -23,6 +23,20 @@ from umbel.sdk.api import WrongResult
 LOGGED = ("epoch", "step", "learning_rate", "grad_norm", "train_runtime")  # the norm is that of the noisy gradient
 
 
+def hide_exact_values(trainer: Any) -> None:
+    """Makes `evaluate` and `predict` return their results to the script alone, also before and after the training."""
+
+    def hide(method: Callable[..., Any]) -> Callable[..., Any]:
+        @functools.wraps(method)
+        def measure(*args: Any, **kwargs: Any) -> Any:
+            with without_callbacks(trainer):
+                return method(*args, **kwargs)
+
+        return measure
+
+    trainer.evaluate, trainer.predict = hide(trainer.evaluate), hide(trainer.predict)
+
+
 def run_training(
     run: PrivateRun,
     trainer: Any,
@@ -68,17 +82,20 @@ def run_training(
 
 def _replace_evaluate(run: PrivateRun, trainer: Any) -> None:
     """Makes `evaluate` count the held-out examples one at a time for the job, and return the pooled metrics."""
-    evaluate, model, held_out = trainer.evaluate, trainer.model, trainer.eval_dataset
+    evaluate, held_out = trainer.evaluate, trainer.eval_dataset
     wanted = run.privacy.dp_sgd.metrics
 
     @functools.wraps(evaluate)
-    def evaluate_privately(eval_dataset: Any = None, ignore_keys: Any = None, metric_key_prefix: str = "eval") -> Any:
+    def evaluate_privately(
+        eval_dataset: Any = None, ignore_keys: Any = None, metric_key_prefix: str = "eval", **options: Any
+    ) -> Any:
         rows = trainer.eval_dataset if eval_dataset is None else eval_dataset
-        if rows is None or rows is not held_out or (run.has_trained and trainer.model is not model):
-            with without_callbacks(trainer):  # the script's own measurement, which stays in the silo
-                return evaluate(eval_dataset, ignore_keys, metric_key_prefix)
+        trained = trainer.callback_handler.model  # with `model_init`, it is made by `train`
+        if rows is None or rows is not held_out or (run.has_trained and trainer.model is not trained):
+            return evaluate(eval_dataset, ignore_keys, metric_key_prefix, **options)  # the script's own measurement
         if wanted and run.awaits_counts:
-            counted = evaluate_rows(trainer, rows, wanted, functools.partial(evaluate, ignore_keys=ignore_keys))
+            measure = functools.partial(evaluate, ignore_keys=ignore_keys, **options)
+            counted = evaluate_rows(trainer, rows, wanted, measure, collates_once=True)
             for remark in getattr(counted, "remarks", ()):
                 run.send_remark(remark)
             run.send_counts(len(rows), {name: counted[name] for name in wanted if name in counted})
@@ -117,7 +134,7 @@ class NoisyLogs(TrainerCallback):  # type: ignore[misc]
             entry.update(kept)
 
 
-class WholeRounds(TrainerCallback):  # type: ignore[misc]
+class WholeRounds(transformers.LateCallback):
     """Puts off another callback's stop until the round's last step, since the noise is set for all steps."""
 
     def __init__(self, run: PrivateRun) -> None:
@@ -131,4 +148,4 @@ class WholeRounds(TrainerCallback):  # type: ignore[misc]
         else:
             control.should_training_stop = self._stops
 
-    on_substep_end = on_log = on_save = on_evaluate = on_step_end
+    on_substep_end = on_epoch_end = on_log = on_save = on_evaluate = on_step_end

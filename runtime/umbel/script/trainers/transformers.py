@@ -25,7 +25,7 @@ from umbel.script.errors import ScriptError
 from umbel.script.torch_weights import TorchWeights
 from umbel.script.trainers.run import UNEQUAL_ROUNDS, TrainerRun
 from umbel.script.trainers.transformers_evaluation import TrainerEvaluation
-from umbel.script.trainers.trl_recipes import check_reference, count_rows, prepare_quantized
+from umbel.script.trainers.trl_recipes import check_reference, check_settings, count_rows, prepare_quantized
 from umbel.sdk.api import WrongResult
 from umbel.sdk.loaders import length_of
 
@@ -49,6 +49,7 @@ def run_training(
             "the Trainer uses FSDP or DeepSpeed, but `attach` supports only DDP; use `federate` with `parallel`"
         )
     run.check_ranks(trainer.args.world_size, "do not change torchrun's environment variables")
+    check_settings(trainer.args)
     prepare_quantized(trainer.model)
     evaluation = TrainerEvaluation(trainer, run.metrics)
     if not run.is_private:  # otherwise `private_transformers` has replaced the evaluation, and no loss is sent
@@ -133,6 +134,10 @@ def _evaluate_each_model(run: TrainerRun, trainer: Any, evaluation: TrainerEvalu
             return TrainOutput(0, math.nan, {})
 
 
+class LateCallback(TrainerCallback):  # type: ignore[misc]
+    """Runs after all of the script's callbacks."""
+
+
 class TransformersRounds(TrainerCallback):  # type: ignore[misc]
     """The first of the trainer's callbacks, so that a round has begun when the others run.
 
@@ -156,6 +161,9 @@ class TransformersRounds(TrainerCallback):  # type: ignore[misc]
     def on_train_begin(self, args: Any, state: Any, control: Any, **_: Any) -> None:
         run = self._run
         trainer = self._trainer
+        handler = trainer.callback_handler
+        # A resumed trainer has moved the callbacks with a saved state to the end.
+        handler.callbacks = sorted(handler.callbacks, key=lambda callback: isinstance(callback, LateCallback))
         self._round_steps = run.round_steps or (state.eval_steps if args.eval_strategy == "steps" else 0)
         if args.eval_strategy != "no":
             if self._round_steps and (args.eval_strategy != "steps" or state.eval_steps % self._round_steps):
@@ -242,7 +250,7 @@ class TransformersRounds(TrainerCallback):  # type: ignore[misc]
             trainer.args = original_args
 
 
-class TransformersExchange(TrainerCallback):  # type: ignore[misc]
+class TransformersExchange(LateCallback):
     """The last of the trainer's callbacks, so that the others have finished their step with the silo's own weights."""
 
     def __init__(self, run: TrainerRun, rounds: TransformersRounds) -> None:

@@ -33,9 +33,23 @@ def count_rows(trainer: Any, data: Any, which: str) -> int | None:
     count = count_silo_examples(data, trainer.args.world_size)
     if count is None or (is_packed and trainer.args.packing_strategy != "bfd"):  # the others cut texts into pieces
         return None
-    if PACKED_LENGTHS in getattr(data, "column_names", ()):
+    if has_packed_rows(data):
         return sum(len(lengths) for lengths in data[PACKED_LENGTHS])
     return count
+
+
+def has_packed_rows(data: Any) -> bool:
+    """Whether TRL has packed the rows, in the trainer or by the script's own call of `pack_dataset`."""
+    return PACKED_LENGTHS in (getattr(data, "column_names", None) or ())
+
+
+def check_settings(args: Any) -> None:
+    """Raises WrongResult for a setting with which the job would silently end with a wrong model."""
+    if getattr(args, "sync_ref_model", False):
+        raise WrongResult(failure_codes.REFERENCE_MODEL_MOVES)
+    # By default, the trainer maximizes every metric whose name does not end in "loss".
+    if (args.metric_for_best_model or "").endswith("perplexity") and args.greater_is_better:
+        raise WrongResult(failure_codes.PERPLEXITY_MAXIMIZED)
 
 
 def prepare_quantized(model: torch.nn.Module) -> None:

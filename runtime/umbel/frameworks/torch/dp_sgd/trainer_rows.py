@@ -7,6 +7,7 @@ array of row indices, and the trainer gets the rows at these indices.
 from __future__ import annotations
 
 import contextlib
+import copy
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Any
@@ -23,16 +24,29 @@ NO_ROWS = (
     "it lets the Trainer evaluate one example at a time, and cannot split {found} into examples; pass the Trainer a "
     "single `eval_dataset` with one row per example, and do not pack it"
 )
+# Each example gets a loader of its own. That would drop its only batch, or start new workers for it.
+LOADER_SETTINGS = {
+    "dataloader_drop_last": False,
+    "dataloader_num_workers": 0,
+    "dataloader_persistent_workers": False,
+    "dataloader_prefetch_factor": None,
+}
 
 
 def evaluate_rows(
-    trainer: Any, held_out: Any, wanted: Ranges, evaluate: Callable[[], Any] | None = None
+    trainer: Any,
+    held_out: Any,
+    wanted: Ranges,
+    evaluate: Callable[[], Any] | None = None,
+    *,
+    collates_once: bool = False,
 ) -> Mapping[str, float]:
     """Returns the bounded metrics. Raises Unsupported.
 
     Args:
         held_out: The rows, if the trainer has none of its own.
         evaluate: The trainer's own method, if it has been replaced.
+        collates_once: Whether the copies of an example are equal batches of one row. The model has to accept these.
     """
     rows = held_out if trainer.eval_dataset is None else trainer.eval_dataset
     # TRL's packing joins several examples in one row.
@@ -44,15 +58,11 @@ def evaluate_rows(
     count = None if isinstance(rows, Mapping | data.IterableDataset) else length_of(rows)
     if count is None:
         raise refusal(NO_ROWS, f"a {type(rows).__name__}")
-    arguments = trainer.args
-    saved = trainer.eval_dataset, arguments.dataloader_persistent_workers
-    arguments.dataloader_persistent_workers = False  # the trainer would use the first example's loader for all
     evaluate_indices = partial(_evaluate, trainer, evaluate or trainer.evaluate, rows)
-    try:
-        with without_callbacks(trainer):
-            return evaluate_per_example(evaluate_indices, np.arange(count), wanted)
-    finally:
-        trainer.eval_dataset, arguments.dataloader_persistent_workers = saved
+    if collates_once:
+        evaluate_indices = partial(_evaluate_equal_batches, trainer, evaluate_indices, {})
+    with without_callbacks(trainer), _setting(trainer.args, **LOADER_SETTINGS):
+        return evaluate_per_example(evaluate_indices, np.arange(count), wanted)
 
 
 @contextlib.contextmanager
@@ -68,5 +78,37 @@ def without_callbacks(trainer: Any) -> Iterator[None]:
 
 
 def _evaluate(trainer: Any, evaluate: Callable[[], Any], rows: Any, indices: Any) -> Any:
-    trainer.eval_dataset = data.Subset(rows, [int(index) for index in indices])
-    return evaluate()
+    with _setting(trainer, eval_dataset=data.Subset(rows, [int(index) for index in indices])):
+        return evaluate()
+
+
+def _evaluate_equal_batches(trainer: Any, evaluate: Callable[[Any], Any], last: dict[int, Any], indices: Any) -> Any:
+    """A collator that masks tokens at random would give each copy another loss, which then looks like no mean.
+
+    Args:
+        last: The batch of the last example, by its index.
+    """
+    if len(set(indices)) != 1:
+        return evaluate(indices)
+    index, collate = int(indices[0]), trainer.data_collator
+
+    def collate_once(rows: list[Any]) -> Any:
+        if index not in last:
+            last.clear()
+            last[index] = collate(rows)
+        return copy.deepcopy(last[index])
+
+    with _setting(trainer, data_collator=collate_once), _setting(trainer.args, per_device_eval_batch_size=1):
+        return evaluate(indices)
+
+
+@contextlib.contextmanager
+def _setting(owner: Any, **values: Any) -> Iterator[None]:
+    saved = {name: getattr(owner, name) for name in values}
+    try:
+        for name, value in values.items():
+            setattr(owner, name, value)
+        yield
+    finally:
+        for name, value in saved.items():
+            setattr(owner, name, value)
