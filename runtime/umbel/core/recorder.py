@@ -71,6 +71,7 @@ class Recorder:
         self._open = RoundRecord(0, 0, 0.0)  # the latest attempt
         self._unsent_tasks = 0
         self._training = self._releaser.reducer()
+        self._unmasked_training: Reducer | None = None
         self._evaluation = EvaluationSums(job, self._releaser.reducer)
         self._rounding = Rounding()
         self.evaluating = False
@@ -108,6 +109,7 @@ class Recorder:
         self._rescale_capped = 0
         self._site_weighted = 0
         self._training = self._releaser.reducer()
+        self._unmasked_training = None
         self._rounding = Rounding()
 
     def note_task_sent(self, now: float) -> None:
@@ -156,7 +158,7 @@ class Recorder:
         if record.examples is not None and not self._noised:  # these counts have no noise
             counts = {**result.departures, RESCALE_CAP: self._rescale_capped, SITE_WEIGHT: self._site_weighted}
             record.departures = {kind: count for kind, count in counts.items() if count}
-        self.gate.pass_training(record, self._training, listed=listed)
+        self.gate.pass_training(record, self._unmasked_training or self._training, listed=listed)
         self.unreleased = record
 
     def note_closing(self, record: RoundRecord, result: RoundResult) -> None:
@@ -188,6 +190,8 @@ class Recorder:
         Args:
             sums: A reducer from `new_reducer`, or None if the secure sum of the metrics has failed.
         """
+        if not (evaluation or self._noised):
+            self._unmasked_training = sums  # it lacks a silo that has left between its update and its metrics
         if sums is None:
             sums = self.new_reducer()
             sums.dropped[NOT_UNMASKED] += 1

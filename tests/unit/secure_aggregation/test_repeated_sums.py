@@ -37,3 +37,5 @@ def test_the_commit_does_not_wait_for_the_metrics_of_a_silo_that_has_left(tmp_pa
     played.run()
     assert played.checkpoint_times == [0, 0]  # on the virtual clock
     assert "loss" in played.board.rounds[-1]["train"]
+    assert played.board.rounds[-1].get("examples") is None, "the loss lacks a silo"
+    assert "MetricWithheld" not in played.core.engine.view(0.0).warnings, "its code is not at fault"
