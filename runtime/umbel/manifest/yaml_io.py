@@ -12,13 +12,15 @@ import yaml
 from yaml.composer import ComposerError
 from yaml.constructor import ConstructorError
 
+from umbel.errors import UmbelError
+
 MERGE = "tag:yaml.org,2002:merge"  # of the key <<
 MAX_BYTES = 1 << 20  # about the largest object that Kubernetes stores
 MAX_KUBECONFIG_BYTES = 16 << 20  # each cluster brings several kilobytes of certificates
 MAX_DEPTH = 64
 
 
-class LimitError(yaml.MarkedYAMLError):
+class LimitError(yaml.MarkedYAMLError, UmbelError):
     """The error for a document that is too large or too deep. Its ``note`` is the remedy."""
 
 
