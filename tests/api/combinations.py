@@ -32,6 +32,8 @@ WRONG_RESULTS: list[dict[str, Any]] = [  # only a new job is refused for these
     SAMPLED,
     {**SAMPLED, "strategy__weights": dict.fromkeys("abcde", 1)},
     {**COMPARED, "app": SCRIPT, "silos": silo_entries("abcde", "d")},
+    {"privacy__differentialPrivacy": {**NOISE, "epsilon": 101, "accounting": "PLD"}},
+    {"data": {"classes": ["ill", "well\x1b[2J"]}},
 ]
 
 COLUMNS = {

@@ -52,6 +52,8 @@ def test_a_stopped_run_ends_with_the_models_of_its_release(file: Path, tmp_path:
     1e9b297 rounded bfloat16 weights after every step. Today's server does not, so these may differ by that rounding.
     """
     run = unpacked(file, tmp_path)
+    history, expected_history = run / "server/state/history.jsonl", tmp_path / "expected/history.jsonl"
+    stored = evaluations(history) if expected_history.exists() else []
     with processes() as started:
         assert resume(started, run) == 0, (tmp_path / "output").read_text()
     for name in ("model.safetensors", "best.safetensors"):
@@ -62,8 +64,10 @@ def test_a_stopped_run_ends_with_the_models_of_its_release(file: Path, tmp_path:
             if file.parent.name == "547be614" and "torch" not in file.name:  # torch's kernels depend on the CPU
                 tolerance = 0
             np.testing.assert_allclose(found[tensor].astype(float), array.astype(float), rtol=tolerance, err_msg=tensor)
-    if (history := tmp_path / "expected/history.jsonl").exists():
-        assert evaluations(run / "server/state/history.jsonl") == evaluations(history)
+    if expected_history.exists():  # the stored rounds stay as they are, and the new ones have three digits
+        exact = evaluations(expected_history)
+        rounded = [{name: float(f"{value:.3g}") for name, value in metrics.items()} for metrics in exact]
+        assert evaluations(history) == exact[: len(stored)] + rounded[len(stored) :]
 
 
 def resume(started: Processes, run: Path) -> int:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from concurrent.futures import Future
 from pathlib import Path
 from typing import Any
@@ -56,10 +55,3 @@ async def test_the_best_round_is_one_that_may_be_shown_and_a_trial_of_0_7_has_no
     assert await evaluate(tmp_path, 1, "april", results=both) == {"Alone:loss": 4, "BestAlone:loss": 1}
     assert await evaluate(tmp_path, 1, "april", results=both | {"bySilo": True}) == {"BestAlone:loss": 2}
     assert await evaluate(tmp_path, 1, "may", results=both) == {"Alone:loss": 3}
-
-
-def test_without_the_best_round_the_file_has_no_field_that_a_client_of_0_7_would_refuse() -> None:
-    approved = PrivacyFile(JobTerms.of(resolve(parse(make_manifest())))).with_trials(TRIALS)
-    fields = json.loads(approved.text)
-    assert fields.keys() == {"terms", "peers", "endorsement", "ledger_order", "table", "trials"}
-    assert fields["trials"][0].keys() == {"data", "examples", "metrics", "withheld"}

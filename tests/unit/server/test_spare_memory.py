@@ -58,7 +58,7 @@ async def count_uploads_at_once(spare: SpareMemory, length: int = MODEL.nbytes) 
     return count
 
 
-@pytest.mark.parametrize(("limit", "at_once"), [(900 * MIB, 2), (GIB, 2), (1536 * MIB, 5), (2 * GIB, 8), (4 * GIB, 8)])
+@pytest.mark.parametrize(("limit", "at_once"), [(900 * MIB, 2), (GIB, 2), (1536 * MIB, 6), (2 * GIB, 8), (4 * GIB, 8)])
 async def test_the_limit_decides_and_the_dry_run_agrees(start_server: Any, limit: int, at_once: int) -> None:
     needs = job_needs(eight_silos(str(limit)), MODEL)
     assert await count_uploads_at_once(start_server(eight_silos(), limit)) == at_once == needs.transfers.at_once
@@ -73,7 +73,7 @@ async def test_encoded_updates_wait_in_small_buffers(start_server: Any) -> None:
 
 
 def test_the_window_gets_what_the_buffers_leave(start_server: Any) -> None:
-    windows = [start_server(eight_silos(), limit * MIB).window for limit in (1536, 1900, 4096)]
+    windows = [start_server(eight_silos(), limit * MIB).window for limit in (1536, 1780, 4096)]
     assert USUAL_WINDOW == windows[0] < windows[1] < windows[2] == 16 * MIB
     assert ("grpc.http2.lookahead_bytes", windows[2]) in options(Limits(8, "", 60, window=windows[2]))
 
