@@ -93,6 +93,8 @@ def lines(seen: HubState) -> Iterator[str]:
     yield f"jobs       {_counts(map(job_state, seen.jobs))}"
     if seen.versions and seen.versions.unknown:
         yield f"versions   not checked for lack of a server's log: {named(seen.versions.unknown)}"
+    if seen.versions and seen.versions.hub_fault:
+        yield f"versions   {seen.versions.hub_fault}"
     for warning in warnings(seen):
         yield f"warning    {warning}"
 

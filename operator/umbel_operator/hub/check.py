@@ -82,7 +82,7 @@ async def _versions_fault(kube: Kube, namespace: str) -> str:
     """Raises ApiError."""
     report = await check_versions(kube, namespace, await kube.list(SILO), await kube.list(FEDERATED_JOB))
     unknown = [f"{NOT_CHECKED} for lack of a server's log: {named(report.unknown)}"] if report.unknown else []
-    return "; ".join([*report.mismatches, *unknown])
+    return "; ".join(filter(None, [*report.mismatches, *unknown, report.hub_fault]))
 
 
 async def _storage_fault(kube: Kube) -> str:

@@ -24,6 +24,7 @@ from umbel_operator.kube import DEPLOYMENT, ApiError, Kube, Object
 VERSION_LABEL = "app.kubernetes.io/version"
 LOG_BYTES = 65_536  # a server logs its version when it starts
 CONCURRENT_READS = 16
+HUB_NOT_READ = "not checked against the hub's version, for lack of permission to list its Deployments"
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,15 +34,18 @@ class VersionReport:
     Attributes:
         mismatches: A sentence for each agent or job that is too old, or newer than the hub.
         unknown: The jobs that may be too old, but have no server's log that tells.
+        hub_fault: Why the hub's version is unknown, or "". This command's version then stands in for it.
     """
 
     mismatches: Sequence[str] = ()
     unknown: Sequence[str] = ()
+    hub_fault: str = ""
 
 
 async def check_versions(kube: Kube, namespace: str, silos: Sequence[Object], jobs: Sequence[Object]) -> VersionReport:
     """Checks the agents of all silos, and the jobs that have not ended. Raises ApiError."""
-    hub = await _read_hub_version(kube, namespace)
+    installed = await _read_hub_version(kube, namespace)
+    hub = installed or HubSettings().version
     agents = {silo["metadata"]["name"]: (silo.get("status") or {}).get("agentVersion", "") for silo in silos}
     mismatches = [find_mismatch(f"the agent of {name}", version, hub) for name, version in agents.items()]
     unknown = []
@@ -61,14 +65,20 @@ async def check_versions(kube: Kube, namespace: str, silos: Sequence[Object], jo
             mismatches.append(find_mismatch(f"the image of job {name}", version, hub))
         elif is_too_old(defaults_of(job)):  # no server runs a job with newer defaults than its own
             unknown.append(name)
-    return VersionReport(list(filter(None, mismatches)), unknown)
+    return VersionReport(list(filter(None, mismatches)), unknown, HUB_NOT_READ if installed is None else "")
 
 
-async def _read_hub_version(kube: Kube, namespace: str) -> str:
-    """Returns the version of the hub's chart. Without a chart, the operator is taken to have this command's version."""
+async def _read_hub_version(kube: Kube, namespace: str) -> str | None:
+    """Returns the version of the hub's chart, or None if the user may not read it. Without a chart, the operator is
+    taken to have this command's version."""
     usual = HubSettings()
     selector = ",".join(f"{label}={value}" for label, value in usual.operator_labels.items())
-    operators = await kube.list(DEPLOYMENT, namespace, selector=selector, metadata_only=True)
+    try:
+        operators = await kube.list(DEPLOYMENT, namespace, selector=selector, metadata_only=True)
+    except ApiError as error:
+        if error.status == 403:
+            return None
+        raise
     return str(operators[0]["metadata"]["labels"].get(VERSION_LABEL, usual.version) if operators else usual.version)
 
 

@@ -69,3 +69,19 @@ async def test_check_lists_the_same() -> None:
     faults = {subject: fault async for subject, fault in check_from_outside(hub, "umbel-system")}
     unknown = "not checked for lack of a server's log: team/suspended"
     assert faults["the versions of agents and jobs"].split("; ") == [*EXPECTED, unknown]
+
+
+async def test_status_needs_no_permission_to_list_deployments() -> None:
+    class Restricted(Hub):
+        async def list(self, kind: Kind, *_: Any, **__: Any) -> Any:
+            if kind.kind == "Deployment":
+                raise ApiError(403, "Forbidden", "deployments.apps is forbidden")
+            return await super().list(kind)
+
+        def now(self) -> float:
+            return 0.0
+
+    hub: Any = Restricted()
+    lines = list(overview.lines(await overview.read_state(hub, "umbel-system")))
+    assert f"warning    {EXPECTED[0]}" in lines
+    assert "versions   not checked against the hub's version, for lack of permission to list its Deployments" in lines
