@@ -18,6 +18,7 @@ import pytest
 from safetensors.numpy import load_file
 
 import umbel
+from umbel.common.contracts.final_results import write_results
 from umbel.core.round_record import RoundRecord
 from umbel.job import JobError
 from umbel.server.tracking import follower, mlflow, tensorboard
@@ -139,6 +140,22 @@ def test_a_restart_continues_the_run_and_repeats_no_round(url: str, history: Pat
     run, losses = in_mlflow(url, "again")
     assert losses == in_tensorboard(tmp_path / "logs") == LOSSES
     assert (run.info.status, told) == ("FAILED", [])
+
+
+def test_the_final_results_reach_mlflow_once_after_a_restart(history: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """MLflow's store in a folder needs no server."""
+    store, tracker = history.with_name("mlruns").as_uri(), mlflow.MlflowTracker
+    monkeypatch.setenv("MLFLOW_ALLOW_FILE_STORE", "true")
+    monkeypatch.setattr(mlflow, "MlflowTracker", lambda _, *others: tracker(store, *others))
+    final = [{"round": 3, "evaluate": {"loss": 4, "auc": 0.75}}]
+    for results in ([], final, final):
+        write_results(history.parent, results)
+        trackers = Trackers(job(mlflow="http://127.0.0.1").manifest, "uid", history, print)
+        trackers.start()
+        trackers.finish("Complete")
+    run, losses = in_mlflow(store, "job")
+    aucs = mlflow.library().MlflowClient(store).get_metric_history(run.info.run_id, "evaluate/auc")
+    assert (losses, [(it.step, it.value) for it in aucs]) == (LOSSES, [(3, 0.75)])
 
 
 def test_a_tracker_that_is_down_does_not_stop_the_job(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -146,7 +146,7 @@ class _Follower(threading.Thread):
             self._catch_up(self._tracker)
             if result is not None:
                 if points := list_final_points(read_results(self._history.parent), time.time()):
-                    self._tracker.log(points)
+                    self._tracker.log_final(points)
                 self._tracker.finish(*result)
         except Exception as error:  # each library and storage driver has its own
             self._tracker = None

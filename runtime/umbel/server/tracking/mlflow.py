@@ -63,6 +63,16 @@ class MlflowTracker:
             self._client.log_batch(self._id, metrics)
             self._client.set_tag(self._id, LAST_ROUND, points[-1].round)
 
+    def log_final(self, points: Sequence[TrackedRound]) -> None:
+        metrics = [
+            self._entities.Metric(_key(name), value, int(point.time * 1000), point.round)
+            for point in points
+            for name, value in point.values.items()
+            if all(logged.step != point.round for logged in self._client.get_metric_history(self._id, _key(name)))
+        ]
+        if metrics:
+            self._client.log_batch(self._id, metrics)
+
     def finish(self, outcome: str, model: Path | None) -> None:
         if model is not None:
             with tempfile.TemporaryDirectory() as folder:  # an artifact has the name of its file

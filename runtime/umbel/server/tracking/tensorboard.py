@@ -41,6 +41,9 @@ class TensorBoardTracker:
             self._add(wall_time=point.time, step=point.round, summary={"value": values})
         self._write("ab" if self._local else "wb")  # object stores cannot append
 
+    def log_final(self, points: Sequence[TrackedRound]) -> None:
+        self.log(points)
+
     def finish(self, outcome: str, model: Path | None) -> None:
         if model is not None:
             self._system.put_file(str(model), f"{self._folder}/{MODEL}")

@@ -43,6 +43,9 @@ class Tracker(Protocol):
 
     def log(self, points: Sequence[TrackedRound]) -> None: ...
 
+    def log_final(self, points: Sequence[TrackedRound]) -> None:
+        """Adds the values that a job publishes only at its end to rounds that have been logged."""
+
     def finish(self, outcome: str, model: Path | None) -> None:
         """Records the end of the job. ``outcome`` is Complete, Failed or Stopped."""
 
