@@ -62,7 +62,7 @@ class SpareMemory:
 def divide_spare_memory(demand: Demand, limit: float, *, is_own: bool) -> SpareMemory:
     """Allocates the server's spare memory to compiled kernels, upload buffers and flow-control windows.
 
-    For example, eight silos with 100 MB need 0.8 GiB. With the margin, the finer sums and Numba, 1.3 GiB are reserved.
+    For example, eight silos with 100 MB need 0.7 GiB. With the margin, the finer sums and Numba, 1.2 GiB are reserved.
     Under a limit of 4 GiB, six more buffers take 0.6 GiB, and the windows grow from 4 to 16 MiB.
 
     Args:
