@@ -5,6 +5,7 @@ A step that a silo refuses has failed for good. So a stopped analysis must not g
 
 from __future__ import annotations
 
+import codecs
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -15,7 +16,7 @@ from umbel.manifest.fields.app import STOCK_APP
 from umbel.privacy.terms import PrivacyFile
 from umbel.runner.directory import RunDirectory
 from umbel.runner.remote.bundle import SiloTerms
-from umbel.runner.tables import Tables
+from umbel.runner.tables import TABLE_FILE, Tables, from_file
 
 
 def check_new(job: FederatedJob, paths: Mapping[str, Path], tables: Tables) -> None:
@@ -44,10 +45,7 @@ def check_resumed(run: RunDirectory, job: FederatedJob, tables: Tables) -> None:
         fault = _find_fault(path, analysis, settings, state, remedy)
         if fault:
             raise CliError(fault)
-        if settings.get("encoding") == earlier.get("encoding") or _kept_digest(state) is None:
-            continue
-        if earlier.get("encoding") or not _find_fault(path, analysis, earlier):
-            fault = f"the analysis began to read {path} as {earlier.get('encoding') or 'utf-8'}"
+        if fault := _find_other_encoding(path, analysis, earlier, settings, state):
             raise CliError(f"--table: {fault}; keep that for {silo.dataset}, or start a new run if it was wrong")
 
 
@@ -60,6 +58,22 @@ def check_joining(terms: SiloTerms, path: Path | None, state: Path) -> None:
     fault = analysis and _find_fault(path, analysis, terms.table, state, f"Write that in a YAML file, {resume}")
     if fault:
         raise CliError(fault)
+    unpacked = state.with_name(TABLE_FILE)  # still that of the earlier bundle
+    earlier = from_file(unpacked) if unpacked.exists() else {}
+    if analysis and (fault := _find_other_encoding(path, analysis, earlier, terms.table, state)):
+        raise CliError(f"{fault}, unlike this bundle; write that `encoding` in a YAML file, {resume}")
+
+
+def _find_other_encoding(
+    path: Path, analysis: Mapping[str, Any], earlier: Mapping[str, Any], settings: Mapping[str, Any], state: Path
+) -> str:
+    """Returns how the analysis began to read the table, if ``settings`` would read it in another way."""
+    began, now = (codecs.lookup(table.get("encoding") or "utf-8").name for table in (earlier, settings))
+    if began == now or _kept_digest(state) is None:
+        return ""
+    if not earlier.get("encoding") and _find_fault(path, analysis, earlier):  # 0.10 has guessed the encoding
+        return ""
+    return f"the analysis began to read {path} as {began}"
 
 
 def _analysis_of(job: FederatedJob) -> Mapping[str, Any] | None:

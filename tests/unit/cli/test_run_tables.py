@@ -101,6 +101,17 @@ def test_a_remote_silo_does_not_join_again_without_its_encoding(run):
     table_checks.check_joining(terms, Path("a.csv"), run.silo_state("a"))
 
 
+@pytest.mark.parametrize(("silo", "earlier", "other"), [("c", "{}", "cp1252"), ("a", "encoding: cp1252", "cp850")])
+def test_a_remote_silo_cannot_read_its_table_in_another_way(run, silo, earlier, other):
+    (run.silo(silo) / "table.yaml").write_text(earlier)  # as `umbel join` has unpacked it
+    privacy = PrivacyFile(JobTerms.of(load(run.job))).text
+    terms = SimpleNamespace(client="umbel.analytics:app", dataset=silo, privacy=privacy, table={"encoding": other})
+    with pytest.raises(CliError, match=f"began to read {silo}.csv as {ENCODINGS[silo]}"):
+        table_checks.check_joining(terms, Path(f"{silo}.csv"), run.silo_state(silo))
+    terms.table = {"encoding": ENCODINGS[silo]}
+    table_checks.check_joining(terms, Path(f"{silo}.csv"), run.silo_state(silo))
+
+
 def test_a_dry_run_reads_the_tables_that_it_is_given(run, capsys):
     dry_run = ("run", "job.yaml", "--dry-run", "--data=a=a.csv")
     assert "a.csv: line 2 is not utf-8 text; save the table" in refusal(capsys, *dry_run)
