@@ -48,7 +48,7 @@ def check_settings(args: Any) -> None:
     if getattr(args, "sync_ref_model", False):
         raise WrongResult(failure_codes.REFERENCE_MODEL_MOVES)
     # By default, the trainer maximizes every metric whose name does not end in "loss".
-    if (args.metric_for_best_model or "").endswith("perplexity") and args.greater_is_better:
+    if (args.metric_for_best_model or "").removeprefix("eval_") == "perplexity" and args.greater_is_better:
         raise WrongResult(failure_codes.PERPLEXITY_MAXIMIZED)
 
 
