@@ -73,7 +73,9 @@ AT_APPLY: list[dict[str, Any]] = [
         {"app": SCRIPT, **it}
         for it in (
             {"analysis": ANALYSIS},
-            {"privacy__differentialPrivacy": NOISE},
+            {"privacy__differentialPrivacy": {**NOISE, "unit": "Person"}},
+            {"privacy__differentialPrivacy": {**NOISE, "unit": "Member"}},
+            {"privacy__differentialPrivacy": NOISE, "model__localParameters": ["head.*"]},
             {"silos": [], "siloSelector": SELECTOR, "rounds__quorum": 3},
             {"silos": [], "pool": {"name": "a"}, "rounds__updates": 3, "privacy__allowSmallCohort": True},
             {"rounds__mode": "Buffered"},
@@ -110,8 +112,9 @@ AT_APPLY: list[dict[str, Any]] = [
     {"strategy": SCAFFOLD, "silos": [], "pool": {"name": "p"}, "rounds__updates": 100, "privacy__minCohort": 100},
     *({"strategy": SCAFFOLD, f"compression__{field}": "Int4"} for field in ("updates", "model")),
     {**SINGLE, "strategy__name": "Median", "compression__updates": "TopK"},
-    {"strategy": {"name": "TrimmedMean", "parameters": {"trim": 0.2}}, "compression__updates": "TopK"},
-    {"strategy__name": "TrimmedMean", "compression__updates": "TopK"},
+    {**SINGLE, "strategy": {"name": "TrimmedMean", "parameters": {"trim": 0.2}}, "compression__updates": "TopK"},
+    {**SINGLE, "strategy__name": "TrimmedMean", "compression__updates": "TopK"},
+    {"strategy__name": "TrimmedMean"},
     {**SINGLE, "strategy": {"name": "Krum", "parameters": {"faulty": 2}}},
     {**SINGLE, "strategy": {"name": "Krum", "parameters": {"faulty": 0.5}}},
     {**SINGLE, "strategy": {"name": "MultiKrum", "parameters": {"faulty": 0, "kept": 5}}, "rounds__quorum": 4},

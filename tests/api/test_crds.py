@@ -46,7 +46,7 @@ def test_a_namespace_of_these_tests_is_emptied_without_an_operator(crds: Api) ->
 def test_kubectl_explains_every_field(crds: Api) -> None:
     text = " ".join(crds.kubectl("explain", "fj.spec.rounds").split())
     assert "The rounds of the job." in text
-    assert "quorum <integer> Minimum number of updates with which a round is committed. Default: 2/3 of" in text
+    assert "quorum <integer> Minimum number of updates with which a round is committed. If it is set," in text
     assert "partialUpdates <string> enum: Rescale, AsIs, Refuse" in text
     assert "The hub ignores the names in it" in " ".join(crds.kubectl("explain", "fc.status").split())
     assert "whose jobs it takes part in" in " ".join(crds.kubectl("explain", "silo.spec").split())
