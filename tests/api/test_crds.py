@@ -122,6 +122,7 @@ class TestStatus:
         }
         patch_status(crds, "fj", "story", status)
         header, line = crds.kubectl("get", "fj", "story", "-n", "rules", "-o", "wide").splitlines()
+        crds.kubectl("delete", "fj", "story", "-n", "rules")  # `umbel hub check` would take it for an earlier release's
         assert header.split()[:6] == ["NAME", "STATE", "ROUND", "SILOS", "AGE", "ENDPOINT"]
         assert line.split()[:4] == ["story", "RoundOpen", "12/30", "3/4"]
         assert "grpcs://10.0.0.1:8443" in line
