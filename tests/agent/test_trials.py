@@ -200,7 +200,10 @@ def test_a_trial_waits_for_its_turn(silo: Silo) -> None:
             {"app": {"client": "a:b", "image": f"other@sha256:{'0' * 64}"}},
             "the silo's policy does not allow this image",
         ),
-        ({"silos": [{"name": name, "dataset": "other"} for name in SILOS]}, "(other); it has south;"),
+        (
+            {"silos": [{"name": name, "dataset": "other"} for name in SILOS]},
+            "add datasets.other to the site file); it has south;",
+        ),
         ({}, "This trial is not confined"),
     ],
 )
