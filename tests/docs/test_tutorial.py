@@ -31,6 +31,7 @@ def test_the_steps_on_one_machine(tmp_path: Path) -> None:
     assert f"pooled rows give {slope:.1f}" in PAGE
 
     simulated, masked = map(float, re.findall(r"^Complete: 5 rounds.* accuracy ([\d.]+)", said, re.MULTILINE))
-    assert simulated == masked > 0.95
+    assert simulated == pytest.approx(masked, abs=0.00051)  # a real run has three digits
+    assert masked > 0.95
     assert yaml.safe_load((tmp_path / "runs/penguins/job.yaml").read_text())["spec"]["privacy"]["secureAggregation"]
     assert accuracy(tmp_path / "runs/penguins/model.safetensors", rows) > 0.96

@@ -98,7 +98,7 @@ def test_results_by_subgroup(rows: pd.DataFrame) -> None:
     for label, chosen in {"age=under 25": rows.age < 25, "smoker=Yes+missing": rows.smoker != "No"}.items():
         deep = rows.deep[chosen]
         assert values["auc", "value", label] == pytest.approx(roc_auc_score(deep, risk[chosen]), abs=0.001)
-        assert values["sensitivity", "value", label] == pytest.approx(recall_score(deep, risk[chosen] >= 0.5), abs=1e-6)
+        assert values["sensitivity", "value", label] == round(recall_score(deep, risk[chosen] >= 0.5), 3)
 
 
 def test_two_exported_models_are_compared(rows: pd.DataFrame) -> None:

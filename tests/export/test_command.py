@@ -138,7 +138,7 @@ def test_a_simulation_without_a_record_still_has_its_seed(run: umbel.Run) -> Non
         ("job/trained.py", "app = ", "import os; os._exit(3); app = ", "the process that builds the model"),
         ("job/job.yaml", "heads: 1", "heads: 2", "spec.app.config.heads: is 2, but was 1"),
         ("job/job.yaml", "ash", "oak", "spec.data.classes"),
-        ("run/model.record.json", '"seed"', '"other"', "is corrupt"),
+        ("run/model.record.json", '"seed":', '"seed": "seven", "other":', "is corrupt"),
     ],
 )
 def test_another_model_is_refused(run: umbel.Run, file: str, old: str, new: str, fault: str) -> None:

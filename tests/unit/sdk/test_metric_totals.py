@@ -284,7 +284,8 @@ def test_a_job_releases_the_pooled_values(tmp_path, start, privacy):
     spec = {
         "app": {"client": "client:app"},
         "rounds": {"total": 1},
-        "privacy": privacy,
+        # With these, a real job too publishes all digits, and a metric that lacks a silo.
+        "privacy": {"minExamples": 1, "minCohort": 1, "allowSmallCohort": True, **privacy},
         "metrics": [{"name": "auc"}, {"name": "score"}],
         "silos": [{"name": name, "dataset": "d"} for name in "abcd"],
     }
