@@ -38,7 +38,7 @@ import os, pathlib, signal
 import numpy as np
 import umbel
 
-def kill_once(mark, pid):
+def kill_once(mark, pid):  # the leader of the process group is the client or the server
     path = pathlib.Path(__file__).with_name(mark)
     if not path.exists():
         path.touch()
@@ -53,7 +53,7 @@ class App:
     @umbel.question
     def step(self, ctx, *, n):
         if ctx.silo == "b" and n in (1, 2):
-            kill_once(f"silo-{n}", os.getpid() if n == 1 else os.getppid())
+            kill_once(f"silo-{n}", os.getpid() if n == 1 else os.getpgrp())
         return {"n": n}
 
     @umbel.question
@@ -77,7 +77,7 @@ def crashes(silos, ctx):
         if n == 2:
             ctx.save({"total": total, "next": 3})
         if n in (3, 4):
-            kill_once(f"server-{n}", os.getpid() if n == 3 else os.getppid())
+            kill_once(f"server-{n}", os.getpid() if n == 3 else os.getpgrp())
     ctx.write("total.txt", str(total))
     return large(silos, ctx)
 
