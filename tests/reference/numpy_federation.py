@@ -258,6 +258,8 @@ class Federation:
             model.control = self.wide(sum(silo.control for silo in self.silos.values()) / len(self.silos))
         self.models.append(model)
         reports = np.array([it.reports and not self.case.noise for it in answers])
+        if not (reports.all() or self.case.masks):  # under masks, such a silo has left, and only counts as missing
+            return None
         return np.average(reported, weights=examples * reports) if reports.sum() >= self.case.min_cohort else None
 
     def combiner(self, updates, weights):

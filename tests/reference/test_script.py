@@ -99,13 +99,14 @@ CASES = [
 ]
 REFUSED = {
     **{("algorithm", name): "spec.strategy.name" for name in ("q-FedAvg", "Ditto", "APFL", "FedDyn")},
-    **{("noise", unit): "spec.privacy.differentialPrivacy" for unit in AXES["noise"][1:]},
+    **{("noise", unit): "spec.privacy.differentialPrivacy" for unit in AXES["noise"][1:] if unit != "Example"},
     ("algorithm", "FedAsync"): "spec.rounds",
     ("mode", "Buffered"): "spec.rounds.mode",
 }
 NEED_TORCH = ("FedProx", "FedNova", "SCAFFOLD")
 LEFT_OUT = {  # a script cannot have the first two, and the others differ from a case only at the server
     *(("buffers", True), ("gradients", True)),
+    ("noise", "Example"),  # it needs a trainer; tests/script/test_private_trainers.py has its reference
     *(("algorithm", "TrimmedMean"), ("algorithm", "MultiKrum"), ("event", "lost acknowledgement")),
     *(("event", f"server restart {it}") for it in ("before the checkpoint", "in the evaluation", "before the release")),
 }
