@@ -233,7 +233,7 @@ def test_a_wrong_file_can_be_replaced_unless_it_was_prepared(machine, prepares: 
         first.ends_with(1)
         assert "start a new run" in umbel("run", "--resume", first.folder / "run", fails=True)
         return
-    first.until_said("silo-3 failed on its machine (KeyError in client.py")
+    first.until_said("silo-3 failed on its machine (ValueError in client.py")
     second.start(f"{join} {right}")
     first.ends_with(0)
     second.ends_with(0)
