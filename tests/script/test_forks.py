@@ -240,7 +240,8 @@ import sympy, tempfile
 from sklearn.ensemble._hist_gradient_boosting.grower import TreeGrower
 harmless = (
     random.random.__self__, np.random.rand.__self__, torch.default_generator,  # seeded alike in every silo
-    getattr(tempfile._get_candidate_names(), '_rng', None),  # replaced at its first use in another process
+    # Each of these is replaced at its first use in another process.
+    *(vars(it).get('_rng') for it in gc.get_objects() if type(it) is tempfile._RandomNameSequence),
     sympy.Dummy._prng,  # used only during the import
     *TreeGrower.__init__.__defaults__,  # every estimator passes a generator of its own
 )

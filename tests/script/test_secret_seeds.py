@@ -53,7 +53,10 @@ def train(module, batches):
     for _ in batches:
         module["noise"].data[:] = torch.tensor(draw())
 
-app = umbel.torch.federate(make, data=lambda ctx: [torch.zeros(20, 1)], train=train)
+def load(ctx):
+    return torch.utils.data.DataLoader(torch.zeros(20, 1), 20), None
+
+app = umbel.torch.federate(make, train, lambda module, batches: {}, load)
 """
 TRAINER = """
 import lightning, torch
