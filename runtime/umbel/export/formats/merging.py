@@ -20,8 +20,8 @@ from umbel.export.formats.transformers import name_widest_dtype
 from umbel.export.messages import ExportError
 
 PROBE_ROWS = 16
-# Of a layer's outputs, relative to their norm. The second is for a layer that computes with 16 or 8 bits.
-TOLERANCE, LOW_PRECISION_TOLERANCE = 1e-4, 0.03
+TOLERANCE = 1e-4  # how far a merge may change a layer's outputs, relative to their norm
+LOW_PRECISION_TOLERANCE = 0.03  # the same for a layer that computes with 16 or 8 bits
 
 
 class _Probe(NamedTuple):
