@@ -104,7 +104,8 @@ class _Watcher(AfterImport):
     def _ends(self, module: ModuleType) -> None:
         if module.__name__ != self._importing:
             return
-        before, after = self._before, _Snapshot.take()
+        before = self._before
+        after = _Snapshot.take()
         self._compiled |= after.compiled - before.compiled
         self._shared |= forks.SHARED & (after.modules - before.modules | {self._importing})
         self._orders = [_search_order(sys.path)]
