@@ -101,7 +101,7 @@ def test_a_job_by_hand(machines: Machines) -> None:
 
     table = SERVER.read_text("utf-8").partition("## `/status`")[2].partition("\n## ")[0]
     told = {key for line in table.splitlines() if line[:1] == "|" for key in re.findall(r"`(\w+)`", line.split("|")[1])}
-    unused = {"preparing", "initial", "gains"}  # this job has no spec.prepare, evaluation.initial or compareWith
+    unused = {"preparing", "initial", "gains", "privacy"}  # this job has none of their settings
     unused |= {"handedOver", "warnings", "endWarnings"}  # and it is healthy, and has not ended
     unused |= {"queued", "paused", "devices"}  # it has no agents and no pool
     assert told - unused == (status(machines, "observer") or {}).keys()

@@ -26,6 +26,7 @@ from umbel_cluster.ports import free_port
 from umbel_cluster.processes import Components, stopping
 from umbel_cluster.rest import UMBEL as UMBEL_API
 
+from umbel import __version__
 from umbel.wire import pki
 from umbel_operator.agent.loop.heartbeat import lease
 from umbel_operator.api import names
@@ -106,7 +107,8 @@ class Hub:
     def _beat(self) -> None:
         while not self._stop.wait(BEAT_SECONDS):
             for silo in sorted(self._beating):
-                beat(self.client, lease(names.silo_namespace(silo), "test", "1", "kubernetes", ["any"], time.time()))
+                namespace = names.silo_namespace(silo)
+                beat(self.client, lease(namespace, "test", __version__, "kubernetes", ["any"], time.time()))
 
     def close(self) -> None:
         self._stop.set()
