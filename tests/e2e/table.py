@@ -258,7 +258,7 @@ class Journey(NamedTuple):
             rounds["gatherSeconds"] = 0
         if self.event == "slow-validation":
             spec["evaluation"] = {"timeoutSeconds": 3}
-        if self.event == "fails":  # with a quorum, a job goes on without a failing silo
+        if self.lacks_a_silo:  # with a quorum, a job goes on without a failing silo
             rounds["quorum"] = 3
         # After the last two events, a round has every silo although its quorum does not need them all.
         if self.event not in ("none", "late", "outage", "slow-validation") and not self.lacks_a_silo:
