@@ -116,6 +116,9 @@ async def ca_keys(kube: Kube, namespace: str) -> tuple[Object, Keys]:
 
 
 async def _restore(kube: Kube, namespace: str, keys: Keys, replace: bool) -> None:
+    from umbel_operator.hub.backups.restore import require_hub
+
+    await require_hub(kube, namespace)
     live = await kube.get(SECRET, CA_SECRET, namespace)
     if live is None:
         await kube.create(rotation.new_secret_of(keys, namespace))

@@ -82,7 +82,7 @@ async def restore(
         ApiError: If a request fails.
     """
     jobs = [job for job in backup.jobs if _title(job) not in skipped]
-    await _require_hub(kube, namespace)
+    await require_hub(kube, namespace)
     is_stopped = not await _operator_fault(kube, namespace, wait=False)
     silos = await _check(kube, backup, namespace, skipped)
     if not is_stopped:  # the operator may have changed the hub until the wait ended
@@ -121,7 +121,7 @@ async def restore(
 # ---- obstacles
 
 
-async def _require_hub(kube: Kube, namespace: str) -> None:
+async def require_hub(kube: Kube, namespace: str) -> None:
     """Raises CliError unless the hub is installed in the namespace, whose readers would get the CA's key."""
     for kind, name in ((SECRET, rotation.CA_SECRET), (DEPLOYMENT, OPERATOR), (SERVICE_ACCOUNT, OPERATOR)):
         if await kube.get(kind, name, namespace):

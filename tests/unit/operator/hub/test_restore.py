@@ -4,16 +4,17 @@ from __future__ import annotations
 
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from unit.operator.api_fake import Api
 
 from umbel.errors import CliError
 from umbel_operator.api.conditions import timestamp
+from umbel_operator.cli import hub_ca as ca_commands
 from umbel_operator.hub.backups import content, restore
 from umbel_operator.hub.backups.content import HubBackup
-from umbel_operator.hub.ca import hub_ca
+from umbel_operator.hub.ca import hub_ca, rotation
 from umbel_operator.hub.settings import HubSettings
 from umbel_operator.kube import ApiError, Object, kind_of
 from umbel_operator.service.health import HEARTBEAT
@@ -111,6 +112,18 @@ async def test_a_namespace_without_a_hub_does_not_get_the_ca() -> None:
     with pytest.raises(CliError, match="namespace default has no hub"):
         await restore.restore(hub, with_job(), "default", (), [])
     assert not hub.calls
+
+
+async def test_the_ca_alone_is_restored_only_where_the_chart_is_installed() -> None:
+    api: Any = Api()
+    api.create = AsyncMock()
+    api.put("ServiceAccount", "umbel-operator", "hub")
+    keys = rotation.new_keys()
+    with pytest.raises(CliError, match="namespace default has no hub"):
+        await ca_commands._restore(api, "default", keys, replace=True)
+    api.create.assert_not_called()
+    await ca_commands._restore(api, "hub", keys, replace=False)
+    assert api.create.call_args.args[0]["metadata"]["namespace"] == "hub"
 
 
 async def test_after_an_interruption_nothing_starts_until_the_restore_is_repeated(
