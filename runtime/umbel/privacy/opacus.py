@@ -37,7 +37,7 @@ def protect(tell: Callable[[str], object], make_error: Callable[[FailureCode], E
 
     Args:
         tell: Receives the warning about an unknown version, as does the log. Importing one fails no job, since
-            Umbel's own DP-SGD imports Opacus too.
+            Umbel's own DP-SGD imports Opacus too, but creating its `PrivacyEngine` does.
         make_error: Makes the exception for a step that is not private.
     """
     protection = _Protection(tell, make_error)
@@ -127,6 +127,11 @@ class _Protection:
         else:
             log.warning("%s", UNKNOWN_VERSION)
             self._tell(UNKNOWN_VERSION)
+            if hasattr(module, "PrivacyEngine"):
+                module.PrivacyEngine.__init__ = self._refuse_engine
+
+    def _refuse_engine(self, *_: object, **__: object) -> None:
+        raise self._make_error(OPACUS_NOISE_NOT_SECRET)
 
     def _wrap_step_hooks(self, optimizer_class: Any) -> None:
         """Adds a check before each optimizer step hook, which is how an accountant learns of steps."""

@@ -41,3 +41,13 @@ def test_an_opacus_that_is_built_otherwise_gets_a_warning(tmp_path: Path) -> Non
     code = "from umbel.privacy.opacus import protect; protect(print, Exception); import opacus"
     ended = subprocess.run([sys.executable, "-c", code], cwd=tmp_path, capture_output=True, text=True, check=True)
     assert ended.stdout == ended.stderr == f"{opacus.UNKNOWN_VERSION}\n"
+
+
+def test_the_engine_of_such_an_opacus_is_refused(tmp_path: Path) -> None:
+    (tmp_path / "opacus.py").write_text("class PrivacyEngine: ...")
+    code = (
+        "from umbel.privacy.opacus import protect; protect(len, lambda code: SystemExit(code.name));"
+        "from opacus import PrivacyEngine; print('imported'); PrivacyEngine(accountant='rdp')"
+    )
+    ended = subprocess.run([sys.executable, "-c", code], cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert (ended.stdout, ended.stderr.splitlines()[-1]) == ("imported\n", "OpacusNoiseNotSecret")
