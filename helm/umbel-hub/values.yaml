@@ -235,7 +235,8 @@ podDisruptionBudget:
 networkPolicy:
   # Whether the chart creates the NetworkPolicies.
   enabled: true
-  # Labels of the namespaces whose pods may scrape /metrics. If empty, all namespaces are allowed.
+  # Labels of the namespaces whose pods may scrape /metrics of the operator, the entrance and the servers. If empty,
+  # only the hub's own namespace. For the servers, it applies even if `enabled` is false.
   metricsNamespaces: {}
   # Egress to this cluster's API server.
   apiServer:

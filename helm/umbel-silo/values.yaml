@@ -258,7 +258,7 @@ rbac:
 networkPolicy:
   # Whether the chart creates the NetworkPolicy.
   enabled: true
-  # Labels of the namespaces whose pods may scrape /metrics. If empty, all namespaces are allowed.
+  # Labels of the namespaces whose pods may scrape /metrics. If empty, none may.
   metricsNamespaces: {}
   # Egress to this cluster's API server.
   apiServer:

@@ -40,7 +40,7 @@ def options(command: Any, template: Any) -> dict[str, Any]:
 
 
 def test_one_value_gives_a_hub_an_entrance_behind_an_ingress() -> None:
-    hub = made(charts.HUB, f"{HUB},serviceMonitor.enabled=true")
+    hub = made(charts.HUB, f"{HUB},serviceMonitor.enabled=true,networkPolicy.metricsNamespaces.name=monitoring")
     entrance, operator = pod(hub, "umbel-entrance"), pod(hub, "umbel-operator")
     assert hub["Deployment", "umbel-entrance"]["spec"]["replicas"] == 2
     assert options(run_command, operator)["entrance"] == "https://hub.example.org"

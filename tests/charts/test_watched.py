@@ -23,6 +23,7 @@ from umbel_cluster.cluster import Cluster
 
 from . import watched
 from .installed import HUB, SILOS, SYSTEM, Installed, at_once
+from .sample_values import SCRAPERS
 
 pytestmark = pytest.mark.cluster
 
@@ -125,7 +126,7 @@ def monitors(chart: Path, release: str, namespace: str, *args: str) -> list[Obje
     """What the chart makes for Prometheus Operator."""
     all_ = ("serviceMonitor", "prometheusRule", "podMonitor")
     on = [f"--set={name}.enabled=true" for name in all_ if name in values(chart)]
-    made = charts.rendered(chart, *on, *args, release=release, namespace=namespace)
+    made = charts.rendered(chart, *on, SCRAPERS, *args, release=release, namespace=namespace)
     return [obj for obj in made if obj["apiVersion"] == "monitoring.coreos.com/v1"]
 
 

@@ -20,10 +20,11 @@ TABLE = "penguins.csv"
 # The silos are in the hub's cluster, so the entrance needs no public address.
 ENTRANCE_HOST = f"umbel-entrance.{HUB}.svc"
 ENTRANCE = {"url": f"https://{ENTRANCE_HOST}", "type": "ClusterIP"}
+NETWORK_POLICY = {"metricsNamespaces": {"kubernetes.io/metadata.name": JOBS}}  # the demo's Prometheus runs there
 
 
 def install_hub(kube: Kubernetes, registry: Registry, images: Images) -> None:
-    values: Object = {"crds": {"keep": False}, "entrance": ENTRANCE}
+    values: Object = {"crds": {"keep": False}, "entrance": ENTRANCE, "networkPolicy": NETWORK_POLICY}
     if not registry.release:
         values["analysisImage"] = images["analysis"]
     install_chart(kube, registry.locate_chart(charts.HUB), HUB, _control_image(registry, images) | values)
@@ -65,7 +66,10 @@ def site_file(registry: Registry, silo: str, table: str) -> Object:
 def _install_silo(kube: Kubernetes, registry: Registry, images: Images, silo: str, folder: Path) -> None:
     namespace, table = SILOS[silo], (folder / f"{silo.removeprefix('silo-')}.csv").read_text()
     _copy_table(kube, registry, images, namespace, table)
-    values = _control_image(registry, images) | {"site": site_file(registry, silo, table)}
+    values = _control_image(registry, images) | {
+        "site": site_file(registry, silo, table),
+        "networkPolicy": NETWORK_POLICY,
+    }
     # Another invitation would revoke the key of a silo that has joined.
     if not (has_release(kube, namespace) and any(condition(found, "Joined") for found in kube.get("silos", silo))):
         values["join"] = {"bundle": kube.umbel("silo", "invite", silo)}

@@ -151,10 +151,16 @@ helm.sh/hook-weight: {{ .weight | quote }}
 helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 {{- end }}
 
+{{/* The labels of the namespaces that may scrape /metrics, which has the released metrics of all teams. */}}
+{{- define "umbel-hub.metricsNamespaces" -}}
+{{- .Values.networkPolicy.metricsNamespaces | default (dict "kubernetes.io/metadata.name" .Release.Namespace) | toYaml }}
+{{- end }}
+
 {{/* The operator's settings for the servers of all jobs. Defaults are left out. */}}
 {{- define "umbel-hub.servers" -}}
 {{- $told := dict }}
 {{- if include "umbel-hub.choosesUsers" . }}{{ $_ := set $told "fixedUser" false }}{{ end }}
+{{- with .Values.networkPolicy.metricsNamespaces }}{{ $_ := set $told "metricsNamespaces" . }}{{ end }}
 {{- range $name, $value := .Values.servers }}
 {{- if eq $name "loadBalancer" }}
 {{- $balancer := dict }}

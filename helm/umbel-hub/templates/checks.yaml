@@ -31,3 +31,7 @@
 {{- end }}
 {{- end }}
 {{- end }}
+{{- /* The servers have NetworkPolicies even if networkPolicy.enabled is false. */}}
+{{- if and .Values.serviceMonitor.enabled (not .Values.networkPolicy.metricsNamespaces) }}
+{{- fail "serviceMonitor.enabled requires networkPolicy.metricsNamespaces: set it to the labels of Prometheus's namespace, such as {kubernetes.io/metadata.name: monitoring}" }}
+{{- end }}

@@ -138,11 +138,8 @@ spec:
         - {port: metrics, protocol: TCP}
       from:
         - namespaceSelector:
-            {{- if .Values.networkPolicy.metricsNamespaces }}
             matchLabels:
-              {{- toYaml .Values.networkPolicy.metricsNamespaces | nindent 14 }}
-            {{- else }} {}
-            {{- end }}
+              {{- include "umbel-hub.metricsNamespaces" . | nindent 14 }}
   egress:
     {{- include "umbel-hub.egressToApi" . | nindent 4 }}
     - ports:

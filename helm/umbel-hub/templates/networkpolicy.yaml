@@ -16,11 +16,8 @@ spec:
         - {port: metrics, protocol: TCP}
       from:
         - namespaceSelector:
-            {{- if .Values.networkPolicy.metricsNamespaces }}
             matchLabels:
-              {{- toYaml .Values.networkPolicy.metricsNamespaces | nindent 14 }}
-            {{- else }} {}
-            {{- end }}
+              {{- include "umbel-hub.metricsNamespaces" . | nindent 14 }}
     {{- if .Values.join.enabled }}
     # Silos may connect from anywhere.
     - ports:

@@ -102,3 +102,6 @@
 {{- end }}
 {{- end }}
 {{- end }}
+{{- if and .Values.podMonitor.enabled .Values.networkPolicy.enabled (not .Values.networkPolicy.metricsNamespaces) }}
+{{- fail "podMonitor.enabled requires networkPolicy.metricsNamespaces: set it to the labels of Prometheus's namespace, such as {kubernetes.io/metadata.name: monitoring}" }}
+{{- end }}

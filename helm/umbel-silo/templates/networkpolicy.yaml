@@ -12,16 +12,15 @@ spec:
       app.kubernetes.io/instance: {{ .Release.Name | quote }}
       app.kubernetes.io/part-of: umbel
   policyTypes: [Ingress, Egress]
+  {{- with .Values.networkPolicy.metricsNamespaces }}
   ingress:
     - ports:
         - {port: metrics, protocol: TCP}
       from:
         - namespaceSelector:
-            {{- if .Values.networkPolicy.metricsNamespaces }}
             matchLabels:
-              {{- toYaml .Values.networkPolicy.metricsNamespaces | nindent 14 }}
-            {{- else }} {}
-            {{- end }}
+              {{- toYaml . | nindent 14 }}
+  {{- end }}
   egress:
     - ports:
         - {port: 53, protocol: UDP}

@@ -1,6 +1,6 @@
 """The option ``--servers`` of ``umbel hub run``: settings of this cluster for the servers of all jobs.
 
-Its value is the section `servers` of the hub chart's values, written as JSON.
+Its value is the section `servers` of the hub chart's values, with `networkPolicy.metricsNamespaces`, written as JSON.
 """
 
 from __future__ import annotations
@@ -48,6 +48,7 @@ class ServersSection(Part):
     affinity: Mapping[str, Any] = Field(default_factory=dict, description="As in a pod.")
     priority_class_name: str = Field(default="", strict=True, description="As in a pod.")
     namespaces: Mapping[DnsName, NamespaceSection] = Field(default_factory=dict, description="By their names.")
+    metrics_namespaces: Labels = Field(default_factory=dict, description="Labels of the namespaces that may scrape.")
 
 
 def read(text: str) -> ServerSettings:
@@ -77,4 +78,5 @@ def read(text: str) -> ServerSettings:
             name: NamespaceSettings(granted.service_account_name or "", granted.egress)
             for name, granted in section.namespaces.items()
         },
+        metrics_namespaces=dict(section.metrics_namespaces),
     )

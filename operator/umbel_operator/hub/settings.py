@@ -56,6 +56,7 @@ class ServerSettings:
         balancer_class: The loadBalancerClass of such Services. Empty for the cluster's default.
         traffic_policy: The externalTrafficPolicy of such Services.
         placement: The scheduling fields of a pod's spec.
+        metrics_namespaces: The labels of the namespaces that may read the servers' metrics. Empty for the hub's own.
     """
 
     fixed_user: bool = True
@@ -66,6 +67,7 @@ class ServerSettings:
     traffic_policy: str = ""
     placement: Mapping[str, Any] = field(default_factory=dict)
     namespaces: Mapping[str, NamespaceSettings] = field(default_factory=dict)
+    metrics_namespaces: Mapping[str, str] = field(default_factory=dict)
 
     def in_namespace(self, name: str) -> NamespaceSettings:
         return self.namespaces.get(name) or NamespaceSettings()

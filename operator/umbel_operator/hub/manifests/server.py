@@ -155,10 +155,12 @@ def admin_service(job: JobIdentity) -> Object:
 
 def network_policy(job: JobIdentity, manifest: FederatedJob, settings: HubSettings) -> Object:
     """Denies all traffic except what the server needs. Members may come from anywhere, the operator reaches the admin
-    port, and the cluster's pods read the metrics. The server itself may reach the object store that the job names, the
-    hub's collector of traces, and what the administrator has added for its namespace."""
+    port, and Prometheus's namespace reads the metrics. The server itself may reach the object store that the job names,
+    the hub's collector of traces, and what the administrator has added for its namespace."""
+    hub_namespace = {"kubernetes.io/metadata.name": settings.namespace}
+    scrapers = {"namespaceSelector": {"matchLabels": dict(settings.servers.metrics_namespaces or hub_namespace)}}
     operator = {
-        "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": settings.namespace}},
+        "namespaceSelector": {"matchLabels": hub_namespace},
         "podSelector": {"matchLabels": dict(settings.operator_labels)},
     }
     return {
@@ -171,7 +173,7 @@ def network_policy(job: JobIdentity, manifest: FederatedJob, settings: HubSettin
             "ingress": [
                 {"ports": [_tcp(port) for port in manifest.spec.server.ports.values()]},
                 {"ports": [_tcp(ADMIN)], "from": [operator]},
-                {"ports": [_tcp(PLAIN)], "from": [{"namespaceSelector": {}}]},
+                {"ports": [_tcp(PLAIN)], "from": [scrapers]},
             ],
             "egress": [*_egress(manifest, settings), *map(dict, settings.servers.in_namespace(job.namespace).egress)],
         },

@@ -169,10 +169,17 @@ def test_the_network_policy_allows_only_three_ports() -> None:
     openings = {rule["ports"][0]["port"]: rule.get("from") for rule in spec["ingress"]}
     assert openings.keys() == {8443, 9443, 9090}
     assert openings[8443] is None
-    assert openings[9090] == [{"namespaceSelector": {}}]
+    assert openings[9090] == [{"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "umbel-system"}}}]
     (admin,) = openings[9443] or []
     assert admin["namespaceSelector"]["matchLabels"] == {"kubernetes.io/metadata.name": "umbel-system"}
     assert admin["podSelector"]["matchLabels"] == {"app.kubernetes.io/name": "umbel-operator"}
+
+
+def test_the_named_namespaces_read_a_servers_metrics() -> None:
+    settings = replace(SETTINGS, servers=ServerSettings(metrics_namespaces={"name": "monitoring"}))
+    rules = server.network_policy(JOB, job(), settings)["spec"]["ingress"]
+    (peers,) = (rule["from"] for rule in rules if rule["ports"][0]["port"] == 9090)
+    assert peers == [{"namespaceSelector": {"matchLabels": {"name": "monitoring"}}}]
 
 
 def test_the_network_policy_selects_the_servers_pod() -> None:
