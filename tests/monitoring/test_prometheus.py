@@ -41,6 +41,7 @@ ALL = [query for path in FILES for query in queries(read(path)) if query.panel !
 STILL = {"Update buffer size", "Checkpoint failures", "Update retention time"}
 STILL |= {"Jobs queued", "Approvals pending"}  # no other job holds this one up; see test_grafana.py
 STILL |= {"Next device available in"}  # this job has no pool
+STILL |= {"Examples in the last round"}  # only rounds with every silo have a count
 CONSTANT = {*ENDS, *LIMITS, "Silos B", "Clients B", "Clients C"}  # no silo is queued or paused
 MOVING = [query for query in ALL if query.panel not in STILL and query.said not in CONSTANT]
 
