@@ -242,13 +242,13 @@ BENCHMARKS = rounds.py 'rounds.py --http --only 4x100' 'lines.py --int8' 'device
 	queues.py overheads.py analytics.py masks.py adapters.py scripts.py second_device.py segmentation.py \
 	pooled_metrics.py dp_sgd.py slow_links.py entrance.py against_peers/versus.py
 
-# A benchmark that fails or misses its aim does not stop the later ones.
+# A benchmark that fails does not stop the later ones. A missed aim on time or memory is no failure.
 bench: .venv/.frameworks  ## measure speed and memory; see docs/reference/performance.md
 	@trap 'exit 130' INT TERM HUP; failed=; \
 	for each in $(BENCHMARKS); do \
 		echo "==> benchmarks/$$each"; $(PY) benchmarks/$$each || failed="$$failed, $$each"; \
 	done; \
-	[ -z "$$failed" ] || { echo "==> failed, or missed an aim: $${failed#, }" >&2; exit 1; }
+	[ -z "$$failed" ] || { echo "==> failed: $${failed#, }" >&2; exit 1; }
 
 bench-outcomes: .venv/.frameworks  ## measure the accuracy of each strategy, codec and mode with its defaults
 	$(PY) benchmarks/outcomes/outcomes.py

@@ -5,8 +5,8 @@
 Time: an epoch of the plain script and a `fit` of the same functions run at the same time on one core, so that other
 work on the machine slows both alike. The ratio of their CPU times is the median over the turns. `fit` includes setting
 and reading the weights. The network is small, since what an adapter adds does not grow with the work of a step.
-Memory and bytes: a real silo fine-tunes distilgpt2, which is downloaded, with low-rank adapters and as a whole.
-Needs Linux.
+Memory and bytes: a real silo fine-tunes distilgpt2, which is downloaded, with low-rank adapters and as a whole. The
+silo reports its memory as metrics, which have three digits. Needs Linux.
 """
 
 from __future__ import annotations
@@ -34,6 +34,7 @@ from typing import Any
 os.environ.setdefault("OMP_NUM_THREADS", "1")
 
 import torch
+from helpers import aims
 from torch import nn
 from torch.nn.functional import cross_entropy
 from torch.utils.data import DataLoader
@@ -146,6 +147,7 @@ def last_round(frozen: bool, rounds: int) -> Any:
     spec = {
         "app": {"client": "language_model:app", "config": {"frozen": frozen}},
         "rounds": {"total": rounds, "timeoutSeconds": 600},
+        "preflight": False,  # the peaks are those of the rounds
         "privacy": {"minCohort": 1, "minExamples": 1, "allowSmallCohort": True},
         "metrics": [{"name": "training", "mean": True}, {"name": "network", "mean": True}],
         "silos": [{"name": "one", "dataset": "tokens"}],
@@ -177,7 +179,8 @@ def memory() -> None:
 
 def traffic() -> None:
     record = last_round(frozen=False, rounds=1)
-    print(f"\nAn update of the whole of distilgpt2 has {record['bytesUp'] / 1e6:.0f} MB (aim: 328).")
+    print()
+    aims.require("MB of an update of the whole of distilgpt2", round(record["bytesUp"] / 1e6), at_most=328)
 
 
 def main() -> None:

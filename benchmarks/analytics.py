@@ -4,7 +4,7 @@
     python benchmarks/analytics.py --only trees --tree-rows 100000
 
 Each measurement is a process of its own with one thread, in which the program asks its silos without a network. Times
-are CPU seconds. The exit code is 1 if an aim is missed.
+are CPU seconds.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.csv
 import pyarrow.parquet
+from helpers import aims
 
 from umbel.analytics.driver import Questions, program
 from umbel.core.questions.in_process import run_in_process
@@ -65,7 +66,7 @@ def write(path: Path, rows: int, features: int, seed: int = 0) -> None:
 
 def silo(path: Path, features: int, steps: list[dict[str, Any]], **derived: Any) -> QuestionContext:
     columns = {f"x{index}": {} for index in range(features)} | {"y": {"levels": [0, 1]}} | derived
-    analysis = {"columns": columns, "steps": steps}
+    analysis = {"columns": columns, "steps": steps, "results": "Exact"}
     table = {"allowTrees": True, "allowExactResults": True}
     return QuestionContext(silo=path.stem, dataset=Dataset("table", path), analysis=analysis, table=table, min_cohort=1)
 
@@ -84,7 +85,7 @@ def statistics(path: Path, persons: bool = False) -> tuple[float, float, int]:
     formula = "y ~ " + " + ".join(f"x{index}" for index in range(COLUMNS - 1))
     context = silo(path, COLUMNS - 1, [{"describe": {"by": "y"}}, {"glm": {"formula": formula}}], **DERIVED)
     if persons:
-        table = {"allowRoundedResults": True, "person": "id"}
+        table = {"person": "id"}
         context = replace(context, analysis={**(context.analysis or {}), "results": "Rounded"}, table=table)
     began = time.process_time()
     outcome = run_in_process(program, Questions(), [context])
@@ -191,25 +192,20 @@ def apart(function: Callable[..., Result], *arguments: Any) -> Result:
         return pool.submit(function, *arguments).result()
 
 
-def aim(what: str, found: float, most: float) -> bool:
-    print(f"  {what}: {found:.4g} (aim: at most {most}){'' if found <= most else '  MISSED'}", flush=True)
-    return found <= most
-
-
-def measure_statistics(folder: Path, rows: int) -> bool:
-    print(f"describe and glm, a CSV file of {COLUMNS} columns in one silo, and {len(DERIVED)} derived columns")
+def measure_statistics(folder: Path, rows: int) -> None:
+    print(f"exact describe and glm, a CSV file of {COLUMNS} columns in one silo, and {len(DERIVED)} derived columns")
     found, path = [], folder / "table.csv"
     for count in (rows // 10, rows):
         apart(write, path, count, COLUMNS - 1)
         found.append(apart(statistics, path))
         print("  {:,} rows: {:.1f} s, {:.0f} MiB, {} questions".format(count, *found[-1]), flush=True)
     path.unlink()
-    small = aim("peak memory in MiB", found[1][1], MOST_MIB)
-    small &= aim("memory for ten times the rows", found[1][1] / found[0][1], MOST_MEMORY_GROWTH)
-    return aim("time for ten times the rows", found[1][0] / found[0][0], MOST_GROWTH) and small
+    aims.report("  peak memory in MiB", found[1][1], at_most=MOST_MIB)
+    aims.report("  memory for ten times the rows", found[1][1] / found[0][1], at_most=MOST_MEMORY_GROWTH)
+    aims.report("  time for ten times the rows", found[1][0] / found[0][0], at_most=MOST_GROWTH)
 
 
-def measure_persons(folder: Path, rows: int) -> bool:
+def measure_persons(folder: Path, rows: int) -> None:
     print("the same steps with rounded results, and four rows for each person")
     found, path = [], folder / "visits.csv"
     for count in (rows // 10, rows):
@@ -217,32 +213,30 @@ def measure_persons(folder: Path, rows: int) -> bool:
         found.append(apart(statistics, path, True))
         print("  {:,} rows: {:.1f} s, {:.0f} MiB, {} questions".format(count, *found[-1]), flush=True)
     path.unlink()
-    return aim("time for ten times the rows", found[1][0] / found[0][0], MOST_GROWTH)
+    aims.report("  time for ten times the rows", found[1][0] / found[0][0], at_most=MOST_GROWTH)
 
 
-def measure_reading(folder: Path, rows: int) -> bool:
+def measure_reading(folder: Path, rows: int) -> None:
     print(f"one column out of {WIDE_COLUMNS:,}, in a CSV file of {rows:,} rows")
     apart(write, path := folder / "wide.csv", rows, WIDE_COLUMNS - 1)
-    met = True
     for label, count in (("no", 0), ("one", 1), ("every", WIDE_COLUMNS)):
         write_quoted(path, quoted := folder / "quoted.csv", count)
         ours, theirs = apart(one_column, quoted)
         print(f"  {label} column in quotes: Umbel {ours:.2f} s, pandas {theirs:.2f} s")
-        met &= aim("Umbel ÷ pandas", ours / theirs, MOST_WIDE_RATIO)
-    return met
+        aims.report("  Umbel ÷ pandas", ours / theirs, at_most=MOST_WIDE_RATIO)
 
 
-def measure_workbook(folder: Path) -> bool:
+def measure_workbook(folder: Path) -> None:
     print(f"an xlsx sheet of {SHEET_ROWS:,} rows and 11 columns, without and with a value in XFD1048576")
     found = []
     for stray in (False, True):
         apart(write_workbook, path := folder / "book.xlsx", stray)
         found.append(apart(workbook, path))
         print("  {:.2f} s, {:.0f} MiB".format(*found[-1]))
-    return aim("memory with ÷ without that cell", found[1][1] / found[0][1], MOST_MEMORY_GROWTH)
+    aims.report("  memory with ÷ without that cell", found[1][1] / found[0][1], at_most=MOST_MEMORY_GROWTH)
 
 
-def measure_trees(folder: Path, rows: int, trees: int, bins: int) -> bool:
+def measure_trees(folder: Path, rows: int, trees: int, bins: int) -> None:
     print(f"{trees} trees of depth {DEPTH}, {rows:,} rows × {FEATURES} over {SILOS} silos")
     paths = [folder / f"silo-{index}.parquet" for index in range(SILOS)]
     for seed, path in enumerate(paths):
@@ -251,10 +245,10 @@ def measure_trees(folder: Path, rows: int, trees: int, bins: int) -> bool:
     pooled, their_auc, our_auc = apart(central, paths, trees, model)
     print(f"  Umbel, {bins} bins: the slowest silo {one:.1f} s, the hub {hub:.1f} s, AUC {our_auc:.4f}")
     print(f"  central xgboost, 256 bins: {pooled:.1f} s, AUC {their_auc:.4f}")
-    return aim("one silo and the hub ÷ central", (one + hub) / pooled, MOST_RATIO)
+    aims.report("  one silo and the hub ÷ central", (one + hub) / pooled, at_most=MOST_RATIO)
 
 
-def measure_concordance(rows: int = 100_000) -> bool:
+def measure_concordance(rows: int = 100_000) -> None:
     """Compares the index and its variance with counting the pairs alone. The slowest case has no ties or censoring."""
     times, risks, other = np.random.default_rng(0).random((3, rows))
     ones = np.ones(rows)
@@ -264,12 +258,12 @@ def measure_concordance(rows: int = 100_000) -> bool:
         lambda: concordance(times, ones, risks, minus=other),
     )
     pairs, index, difference = (min(timeit.repeat(call, timer=time.process_time, number=1)) for call in calls)
-    ratios = f"{index / pairs:.1f} times that of its pairs alone, and {difference / pairs:.1f} with minus"
-    print(f"concordance of {rows:,} rows: {index:.2f} s, {ratios} (aim: below 1 s, and 3 times)")
-    return index < 1 and difference < 3 * pairs
+    print(f"concordance of {rows:,} rows: {index / pairs:.1f} times the time of its pairs alone")
+    aims.report("  seconds", index, at_most=1)
+    aims.report("  with minus ÷ the pairs alone", difference / pairs, at_most=3)
 
 
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--only", choices=["statistics", "persons", "reading", "workbook", "trees", "concordance"])
     parser.add_argument("--rows", type=int, default=10_000_000, help="of the larger table for describe and glm")
@@ -278,23 +272,22 @@ def main() -> int:
     parser.add_argument("--tree-rows", type=int, default=1_000_000, help="of all silos together")
     parser.add_argument("--trees", type=int, default=100)
     parser.add_argument("--bins", type=int, default=64)
-    options, met = parser.parse_args(), True
+    options = parser.parse_args()
     os.environ.update(OMP_NUM_THREADS="1", OPENBLAS_NUM_THREADS="1")
     with tempfile.TemporaryDirectory() as folder:
         if options.only in (None, "statistics"):
-            met &= measure_statistics(Path(folder), options.rows)
+            measure_statistics(Path(folder), options.rows)
         if options.only in (None, "persons"):
-            met &= measure_persons(Path(folder), options.visits)
+            measure_persons(Path(folder), options.visits)
         if options.only in (None, "reading"):
-            met &= measure_reading(Path(folder), options.wide_rows)
+            measure_reading(Path(folder), options.wide_rows)
         if options.only in (None, "workbook"):
-            met &= measure_workbook(Path(folder))
+            measure_workbook(Path(folder))
         if options.only in (None, "trees"):
-            met &= measure_trees(Path(folder), options.tree_rows, options.trees, options.bins)
+            measure_trees(Path(folder), options.tree_rows, options.trees, options.bins)
         if options.only in (None, "concordance"):
-            met &= measure_concordance()
-    return 0 if met else 1
+            measure_concordance()
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

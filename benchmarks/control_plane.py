@@ -28,6 +28,7 @@ from pathlib import Path
 from typing import IO, Any
 
 import psutil
+from helpers import aims
 
 from umbel.wire.pki import new_request
 from umbel_operator.hub.planning.requeue_intervals import READ_SECONDS
@@ -79,7 +80,7 @@ def measure(api: Any, folder: Path, jobs: int, silos: int, rest: float) -> None:
             start += found
             busy = seconds(operator) - cpu
             look_at_rest(operator, calls, rest, f"{jobs} x {silos}", jobs, (made, busy, idle), start)
-        print(f"\nA second operator takes over {measure_takeover(api, folder, process):.1f} s after a kill (aim: 30).")
+        aims.report("seconds until a second operator takes over", measure_takeover(api, folder, process), at_most=30)
     finally:
         process.terminate()
         process.wait(60)

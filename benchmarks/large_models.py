@@ -33,6 +33,7 @@ from typing import Any
 
 import numpy as np
 import xxhash
+from helpers import aims
 from helpers.drifting import app_section
 from helpers.parties import SERVER, PeakMemory, Samples, memory_limit, run
 from helpers.processes import HELPERS, ONE_THREAD, ROOT, Work, write_job
@@ -132,15 +133,16 @@ def fused(options: argparse.Namespace) -> None:
 
     _, plain_silos, _ = measure("None")
     server, silos, digest = measure("Int4")
-    lines = [f"With Int4, a silo takes {silos / plain_silos:.2f} × the CPU time of a plain round (aim: at most 1.3)."]
     if options.release:
         with runtime_of(options.release) as runtime:
             earlier_server, _, earlier_digest = measure("Int4", runtime)
         if digest != earlier_digest:
             raise SystemExit(f"the model differs from that of {options.release}")
-        lines.append(f"The server takes {server / earlier_server:.2f} × its earlier CPU time (aim: at most 0.6).")
-        lines.append("The two models have the same bits.")
-    print("", *lines, sep="\n")
+        print(
+            f"\nThe models have the same bits. The server takes {server / earlier_server:.2f} × its earlier CPU time."
+        )
+    print()
+    aims.report("a silo's CPU time with Int4 ÷ without", silos / plain_silos, at_most=1.3)
 
 
 def limited(options: argparse.Namespace) -> None:

@@ -16,11 +16,13 @@ import statistics
 import tempfile
 from pathlib import Path
 
+from helpers import aims
 from helpers.parties import adamw_alone, adamw_script, run
 from helpers.processes import Work
 
 import umbel
 
+NUMBA_BYTES = 150 * 2**20
 SCRIPT = """
 import json, sys, time
 import torch
@@ -67,7 +69,7 @@ def times(count: int) -> None:
     plain, added = (1000 * statistics.median(column) for column in zip(*epochs, strict=True))
     low, median, high = statistics.quantiles(100 * added / plain for plain, added in epochs)
     print(f"CPU time of an epoch: {plain:.0f} ms, and {added:.1f} ms more with Umbel")
-    print(f"that is {median:+.2f} %, with quartiles {low:+.2f} and {high:+.2f} (aim: at most 1 %)")
+    aims.report(f"in percent, with quartiles {low:+.2f} and {high:+.2f}", median, at_most=1)
 
 
 def whole_silos(megabytes: int, count: int, compression: str) -> None:
@@ -79,9 +81,10 @@ def whole_silos(megabytes: int, count: int, compression: str) -> None:
         samples = run(Path(folder), work, silos)
     script = samples.seconds()[1]
     added = samples.silo - adamw_alone(megabytes)
-    copies = f"{added >> 20} MiB, or {added / (megabytes * 10**6):.2f} copies of the model"
-    print(f"memory that Umbel adds to a silo: {copies} (aim: at most 4, and with Int4 Numba's 150 MiB)")
-    print(f"CPU time of a round: {script:.2f} s, which is {script / client:.2f} × a client's (aim: at most 1.5)")
+    numba = NUMBA_BYTES if compression == "Int4" else 0
+    print(f"Umbel adds {added >> 20} MiB to a silo, and a round takes {script:.2f} CPU s")
+    aims.report("copies of the model, without Numba", (added - numba) / (megabytes * 10**6), at_most=4)
+    aims.report("CPU time of a round ÷ a client's", script / client, at_most=1.5)
 
 
 def main() -> None:

@@ -17,6 +17,7 @@ from typing import Any
 
 import numpy as np
 import torch
+from helpers import aims
 
 import umbel
 from umbel.client.initial import make
@@ -55,9 +56,9 @@ def main() -> None:
     stand_in = importlib.import_module("frameworks.second_device.device")
     with tempfile.TemporaryDirectory(prefix="umbel-bench-") as folder:
         stand_in.install(str(stand_in.compiled(Path(folder))))
-    print("| steps of a round | copies of the correction (aim: 1) |\n|---|---|")
     for steps in options.steps:
-        print(f"| {steps} | {uploaded(stand_in.DEVICE, steps, True) - uploaded(stand_in.DEVICE, steps, False):.2f} |")
+        copies = uploaded(stand_in.DEVICE, steps, True) - uploaded(stand_in.DEVICE, steps, False)
+        aims.require(f"copies of the correction in {steps} steps", round(copies, 2), at_most=1)
 
 
 if __name__ == "__main__":

@@ -47,7 +47,7 @@ def main() -> None:
         idle, loss = 1 - record["train"]["seconds"] / (last["started"] - record["started"]), last["evaluate"]["loss"]
         first = first or loss
         size = f"{sent / SILOS / 1e6:.0f} ({sent / of_bfloat16:.3f} ×)"
-        print(f"| {compression} | {size} | {idle:.0%} | {loss:.4f} ({loss / first:.4f} ×) |", flush=True)
+        print(f"| {compression} | {size} | {idle:.0%} | {loss:#.3g} ({loss / first:.2f} ×) |", flush=True)
 
 
 if __name__ == "__main__":

@@ -1,1 +1,1 @@
-"""Shared benchmark code. `processes` and `parties` start and sample a job, and the other files are workloads."""
+"""Shared benchmark code. `processes` and `parties` run a job, `aims` judges figures, and the rest are workloads."""

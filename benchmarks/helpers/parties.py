@@ -75,7 +75,11 @@ def family(pid: int) -> list[psutil.Process]:
 
 
 def cpu_seconds(pid: int) -> float:
-    return sum(sum(process.cpu_times()[:2]) for process in family(pid))
+    seconds = 0.0
+    for process in family(pid):
+        with contextlib.suppress(psutil.NoSuchProcess):  # it has ended since it was listed
+            seconds += sum(process.cpu_times()[:2])
+    return seconds
 
 
 class PeakMemory:

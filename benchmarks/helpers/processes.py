@@ -34,6 +34,7 @@ spec:
   rounds: {{total: {rounds}, timeoutSeconds: {timeout}, overSelection: 1}}
   evaluation: {{everyRounds: 0}}
   preflight: false
+  seed: 0  # some benchmarks compare the models or the losses of two jobs
   privacy: {{minCohort: {cohort}, allowSmallCohort: true{masks}}}
   compression: {{updates: {compression}, model: {compression}}}
   strategy: {strategy}
