@@ -45,6 +45,7 @@ FAULTS = {
 STEADY = {*FAULTS, "Round B", "Rounds committed B", "Jobs C", "Examples in the last round A", "Network traffic B"}
 STEADY |= {"Silos B", "Last round A"}  # the number of its silos, which all deliver in every round
 STEADY |= {"Consecutive rounds with a missing silo A"}  # the third silo may join before or after a given round
+STEADY |= {"Update norm A"}  # each round adds 1 to each weight
 STEADY |= {"Next device available in A"}  # the job has no pool
 STEADY |= {"Clients B", "Clients C"}  # no silo is queued or paused
 STEADY |= {"Jobs queued A", "Approvals pending A"}  # it is the only job, and its silos approve automatically

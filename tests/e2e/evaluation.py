@@ -46,4 +46,6 @@ def check_estimates(history: Path, silos: int = 4) -> None:
         assert found["auc", label].value == pytest.approx(roc_auc_score(z[rows] > 1, x[rows]), abs=0.001)
         assert found["auc", label].examples == len(x[rows])
     error = found["error", ""]
-    assert (error.low, error.high) == pytest.approx(stats.ttest_1samp(abs(z - x), 0).confidence_interval(), abs=0.005)
+    low, high = stats.ttest_1samp(abs(z - x), 0).confidence_interval()
+    mean, half_width = float(f"{(low + high) / 2:.3g}"), float(f"{(high - low) / 2:.2g}")  # as they are published
+    assert (error.low, error.high) == pytest.approx((mean - half_width, mean + half_width))
