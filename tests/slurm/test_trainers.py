@@ -25,7 +25,7 @@ async def test_a_trainer_whose_rank_is_killed_resumes_to_the_model_of_its_plain_
     data = study.data["silo-1"]
     plain = study.alone("trainer_ranks.py", "{data}", framework)
     study.mark("silo-1", "dies")
-    job = manifest([SILO], **ALONE, rounds={"total": 9, "timeoutSeconds": 600})
+    job = manifest([SILO], **ALONE, rounds={"total": 9, "timeoutSeconds": 600}, metrics=[])
     job["spec"]["app"] = {"script": "trainer_ranks.py", "args": ["{data}", framework], "sample": "sample"}
     federation = Federation(processes, tmp_path, job, study.folder)
     command = federation.client("--rank-host", "127.0.0.1", "--data", data, **LOOPBACK)
