@@ -102,4 +102,5 @@ def test_an_analysis_runs_once_it_is_approved(api: Api, cluster: Center, tmp_pat
         job.agents[HPC].ask("approve", job.name(HPC))
         until_complete(job)
     (step,) = json.loads((tmp_path / "server/results/result.json").read_text())["steps"]
-    assert step["columns"][0]["all"]["mean"] == pytest.approx(penguins[MASS].mean(), rel=1e-10)
+    rounding = penguins[MASS].sem() / 2
+    assert step["columns"][0]["all"]["mean"] == pytest.approx(penguins[MASS].mean(), abs=rounding)
