@@ -20,9 +20,13 @@ def mortal(argv: list[str]) -> list[str]:
 
 
 def until(happened: Callable[[], bool], what: str, seconds: float = 60, every: float = 0.05) -> None:
+    """Fails only on a poll that began after the deadline, since a slow poll reports an earlier state."""
     deadline = time.monotonic() + seconds
-    while not happened():
-        if time.monotonic() > deadline:
+    while True:
+        is_late = time.monotonic() > deadline
+        if happened():
+            return
+        if is_late:
             raise ClusterError(f"{what}: not within {seconds:.0f} s")
         time.sleep(every)
 
