@@ -7,6 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import numpy as np
+import pytest
 import yaml
 from export.exported import evaluate_without_umbel
 from process.harness import wait_for
@@ -69,7 +70,7 @@ def check_handover(served: Path, record: Path, ask_agent: Callable[..., str]) ->
     inputs = f"tokenizer({list(labels)}, padding=True, return_tensors='pt')"
     logits = np.array(evaluate_without_umbel(served, f"model(**{inputs}).logits.tolist()"))
     losses = np.log(np.exp(logits).sum(1)) - logits[range(len(labels)), list(labels.values())]
-    assert json.loads(record.read_text())["metrics"]["evaluate"]["loss"] == float(f"{losses.mean():.3g}")
+    assert losses.mean() == pytest.approx(json.loads(record.read_text())["metrics"]["evaluate"]["loss"], rel=1e-5)
 
     wait_for(lambda: "predictions.json" in ask_agent("files", "handover"), "the script's end", PATIENCE)
     files = served.with_name("files")
