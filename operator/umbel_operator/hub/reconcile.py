@@ -144,7 +144,9 @@ def _plan_job(
         return _with_status(before, _waiting_status(obj, before, parsed, reasons.TOO_FEW_SILOS, shortage, now))
     silos = _silo_statuses(job, identity, observed, settings)
     stage = job_stage(obj, job, silos, observed=observed, pod=pod, now=now)
-    verdict = admission(obj, job, silos, observed=observed, stage=stage, now=now)
+    # A job with rounds is not stopped, so that its server recovers once the edit that it rejects is undone.
+    image_fault = pod.message if pod.reason == reasons.VERSION_MISMATCH and not before.round.number else ""
+    verdict = admission(obj, job, silos, observed=observed, stage=stage, image_fault=image_fault, now=now)
     stage = while_waiting(stage, verdict, obj, observed)
     url, waiting = endpoint(job, observed, before.endpoint)
     if stage.outcome is not None:

@@ -60,7 +60,14 @@ class JobAdmission:
 
 
 def admission(
-    obj: Object, job: FederatedJob, silos: list[SiloStatus], observed: Observed, stage: JobStage, now: float
+    obj: Object,
+    job: FederatedJob,
+    silos: list[SiloStatus],
+    *,
+    observed: Observed,
+    stage: JobStage,
+    image_fault: str,
+    now: float,
 ) -> JobAdmission | None:
     """Decides whether the job may start its clients.
 
@@ -79,7 +86,7 @@ def admission(
         turn = Turn(replace(request, trains=True), "Admitted") if holds_silos else None
         return JobAdmission(Condition(reasons.ADMITTED, "True", reasons.ADMITTED), turn, True)
     certified = request.admitted or any(client["spec"].get("certificate") for client in clients.values())
-    if refusal := refuse_old_server(obj, observed.server):
+    if refusal := refuse_old_server(obj, observed.server, image_fault):
         return JobAdmission(refusal, None, certified)
     waiting = _await_approvals(
         job, silos, quorum=quorum, clients=clients, request=request, certified=certified, now=now

@@ -28,15 +28,18 @@ def is_old_server(server: ServerAnswer) -> bool:
     return bool(version) and is_too_old(version)
 
 
-def refuse_old_server(obj: Object, server: ServerAnswer) -> Condition | None:
+def refuse_old_server(obj: Object, server: ServerAnswer, image_fault: str) -> Condition | None:
     """Returns the condition Admitted of a job whose server is of an unsupported release, and None for any other.
 
     The refusal stops the server, so only the job's status remembers it. A suspension removes that condition, and
     the server is asked again when the job is resumed.
+
+    Args:
+        image_fault: The result of `image_too_old` for a job without a committed round.
     """
     if server.status is None:
         before = read_summary(obj).condition(reasons.ADMITTED)
-        message = before.message if before.reason == reasons.VERSION_MISMATCH else ""
+        message = before.message if before.reason == reasons.VERSION_MISMATCH else image_fault
     elif is_old_server(server):
         fault = f"has Umbel {server.status.version}, and needs {OLDEST_SUPPORTED} or newer"
         message = f"the server in spec.app.image {fault}; {_advise_on_old_server(obj['spec'])}"
@@ -63,7 +66,7 @@ def operator_too_old(faults: str) -> str:
 def image_too_old(faults: str) -> str:
     """Like `operator_too_old`, for the faults of a server, whose manifest the operator has checked."""
     fields = _list_unknown_fields(faults)
-    remedy = "build the image on the hub's version of Umbel, and apply the job again"
+    remedy = "build the image on the hub's version of Umbel, and apply a new job"
     if DEFAULTS in find_unknown_fields(faults):  # how a server before 0.11 refuses every new job
         return f"Umbel in spec.app.image is older than {DEFAULTS_RELEASE}, which a new job needs; {remedy}"
     return fields and f"Umbel in spec.app.image is older than the hub and does not know {fields}; {remedy}"

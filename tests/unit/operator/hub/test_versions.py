@@ -62,14 +62,29 @@ def test_an_invalid_result_does_not_hide_the_jobs_end_or_its_model(invalid: dict
     assert stored["bytesUp"] < 2**63
 
 
-def test_an_image_that_is_too_old_is_named() -> None:
+def test_a_new_job_with_an_old_image_holds_no_pods_and_waits() -> None:
+    world = World()
+    world.settle()
+    world.ends(2, "umbel: defaults: unknown field; leave it out")
+    world.settle()
+    world.now += 365 * 86_400
+    world.settle()
+    assert (world.replicas, set(world.desired().values())) == (0, {"Suspended"})
+    assert world.said("ServerReady") == world.said("Progressing") == ("False", "VersionMismatch")
+    assert "older than 0.11, which a new job needs" in world.condition("Progressing")["message"]
+    assert not world.has("Failed")
+
+
+def test_an_image_that_is_too_old_for_an_edit_is_named() -> None:
     world = started()
+    world.serve(rounds=2)
+    world.settle()
     for restarts in range(5):
         world.ends(2, "umbel: spec.rounds.mode: unknown field; leave it out", restarts)
         world.settle()
     assert world.said("ServerReady") == world.said("Progressing") == ("False", "VersionMismatch")
     assert "spec.app.image is older than the hub" in world.condition("ServerReady")["message"]
-    assert not world.has("Failed")
+    assert (world.replicas, world.has("Failed")) == (1, False)
 
 
 def test_the_window_is_two_minor_releases_wide() -> None:
