@@ -104,7 +104,11 @@ def test_the_server_and_the_agents_get_the_same_bytes(name: str, state: str) -> 
         (server,) = (obj for obj in before["objects"] if obj["kind"] == "StatefulSet")
         server["metadata"]["annotations"][pod_defaults.MARKER] = "true"
         expected[key(server)] = pod_defaults.add_to_template(server)
-    assert world.objects == expected
+    (policy,) = (obj for obj in before["objects"] if obj["kind"] == "NetworkPolicy")
+    (metrics,) = (rule for rule in policy["spec"]["ingress"] if rule["ports"][0]["port"] == 9090)
+    metrics["from"] = [{"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "umbel-system"}}}]
+    assert world.objects[key(policy)]["spec"] == policy["spec"], "only the metrics are closed"
+    assert world.objects | {key(policy): policy} == expected
     assert {name: it["spec"] for name, it in world.clients.items()} == {
         name: it["spec"] for name, it in before["clients"].items()
     }
@@ -151,10 +155,9 @@ def test_a_new_job_waits_for_an_image_of_today_although_it_sets_every_changed_fi
     environment = {"PYTHONPATH": str(taken_from(RELEASE, "runtime", tmp_path))}
     command = [sys.executable, "-m", "umbel", "server", *options]
     server = subprocess.run(command, env=environment, cwd=tmp_path, capture_output=True, text=True, check=False)
-    for restarts in range(5):
-        world.ends(server.returncode, server.stderr, restarts)
-        world.settle()
-    assert world.said("Progressing") == ("False", "VersionMismatch"), server.stderr
+    world.ends(server.returncode, server.stderr)
+    world.settle()
+    assert (world.replicas, world.said("Progressing")) == (0, ("False", "VersionMismatch")), server.stderr
     assert "spec.app.image is older than 0.11, which a new job needs" in world.condition("Progressing")["message"]
     assert not world.has("Failed")
 
