@@ -95,12 +95,13 @@ def test_each_silo_counts_its_own_privacy_budget(tmp_path: Path) -> None:
     assert run.accuracy[-1] > 0.25  # about 0.7, with other noise in each run
     assert "NOT PRIVATE" not in run.said
     one, other = (re.findall("^trained .*", log.read_text(), re.M) for log in run.path.glob("silos/*/client.log"))
-    assert one[0] != other[0], "with the same data, model and seed, only secret randomness tells the silos apart"
+    assert one[1] != other[1], "with the same data, model and seed, only secret randomness tells the silos apart"
     for silo in run.silos:
         said = (tmp_path / "run/silos" / silo / "client.log").read_text()
         spent = [float(found) for found in re.findall(r"^round \d+: epsilon ([\d.]+) at", said, re.MULTILINE)]
-        assert len(spent) == 3
-        assert 0 < spent[0] < spent[1] < spent[2], "the budget of all rounds together"
+        preflight, first, second, third = spent
+        assert first == preflight, "the preflight's training is discarded, and costs nothing"
+        assert 0 < first < second < third, "the budget of all rounds together"
     told = [tmp_path / "run" / name for name in ("server.log", "report.html", "server/state/history.jsonl")]
     assert not any("epsilon" in path.read_text() for path in told)
 
