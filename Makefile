@@ -19,7 +19,7 @@ help:  ## list the targets
 	@awk -F ':.*## ' '/^##@ / { printf "%s%s\n", gap, substr($$0, 5); gap = "\n" } \
 	    /^[a-z-]+:.*## / { printf "  %-20s%s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-SETUP := hack/setup pyproject.toml constraints.txt
+SETUP := hack/setup .python-version pyproject.toml constraints.txt
 
 .venv/.run: $(SETUP)
 	@hack/setup run
@@ -207,7 +207,7 @@ test-lowest:  ## version-dependent tests with the lowest declared dependencies; 
 test-lowest-short: TESTS := tests/unit/cli tests/unit/manifest tests/unit/tables tests/wire tests/process tests/examples
 test-lowest-short: test-lowest  ## a subset of test-lowest: the CLI, file formats and a few end-to-end jobs
 
-test-newest:  ## version-dependent tests with the newest dependencies and the newest installed Python
+test-newest:  ## version-dependent tests with the newest dependencies and the newest Python
 	@hack/setup newest
 	build/newest/bin/python -m pytest --durations=10 $(PARALLEL) $(DEPENDENCY_TESTS) $(TESTS)
 
@@ -230,7 +230,7 @@ lint-quick: .venv/.test
 lint: lint-quick  ## ruff, import-linter, mypy --strict
 	.venv/bin/mypy
 
-NEWEST_PYTHON := 3.14
+NEWEST_PYTHON := 3.15
 
 lint-elsewhere: .venv/.test  ## mypy targeting the newest Python and macOS; needs neither
 	@hack/setup elsewhere $(NEWEST_PYTHON)
@@ -265,10 +265,10 @@ generate: monitoring  ## regenerate all generated files except the pictures
 	$(PY) hack/chartdoc.py
 
 monitoring: .venv/.test  ## generate the Grafana dashboards and Prometheus alerts
-	cd monitoring && ../$(PY) -m umbel_monitoring
+	cd monitoring && "$(CURDIR)/$(PY)" -m umbel_monitoring
 
 pictures: system-programs .venv/.test  ## render the dashboard previews from a test job
-	cd tests && ../$(PY) -m monitoring.draw ../docs/pictures
+	cd tests && "$(CURDIR)/$(PY)" -m monitoring.draw ../docs/pictures
 
 charts: .venv/.test  ## generate the chart files that derive from the schemas, crds/ and monitoring/
 	$(PY) hack/chartdoc.py
@@ -288,7 +288,7 @@ demo-down: .venv/.test  ## remove the demo (with the same KUBECONFIG=… and REL
 	@$(DEMO) down runs/demo $(DEMO_OPTIONS)
 
 cluster: cluster-programs .venv/.test  ## start a local one-node Kubernetes with a registry (root; NAME=b for a second cluster)
-	cd hack/cluster && $(SUDO) ../../$(PY) -m umbel_cluster up $(or $(NAME),dev)
+	cd hack/cluster && $(SUDO) "$(CURDIR)/$(PY)" -m umbel_cluster up $(or $(NAME),dev)
 
 cluster-down:  ## remove that cluster
-	cd hack/cluster && $(SUDO) ../../$(PY) -m umbel_cluster down $(or $(NAME),dev)
+	cd hack/cluster && $(SUDO) "$(CURDIR)/$(PY)" -m umbel_cluster down $(or $(NAME),dev)

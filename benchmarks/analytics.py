@@ -23,7 +23,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -39,7 +39,6 @@ from umbel.sdk.context import Dataset
 from umbel.sdk.questions import QuestionContext, questions_of
 from umbel.tables.table import Table
 
-Result = TypeVar("Result")
 COLUMNS, FEATURES, SILOS, DEPTH, RATE = 20, 50, 4, 6, 0.1
 MOST_MIB, MOST_GROWTH, MOST_RATIO = 1024, 10, 1.5
 WIDE_COLUMNS, MOST_WIDE_RATIO, MOST_MEMORY_GROWTH = 20_000, 2, 1.25
@@ -65,7 +64,7 @@ def write(path: Path, rows: int, features: int, seed: int = 0) -> None:
 
 
 def silo(path: Path, features: int, steps: list[dict[str, Any]], **derived: Any) -> QuestionContext:
-    columns = {f"x{index}": {} for index in range(features)} | {"y": {"levels": [0, 1]}} | derived
+    columns: dict[str, Any] = {f"x{index}": {} for index in range(features)} | {"y": {"levels": [0, 1]}} | derived
     analysis = {"columns": columns, "steps": steps, "results": "Exact"}
     table = {"allowTrees": True, "allowExactResults": True}
     return QuestionContext(silo=path.stem, dataset=Dataset("table", path), analysis=analysis, table=table, min_cohort=1)
@@ -187,7 +186,7 @@ def central(paths: list[Path], trees: int, model: bytes) -> tuple[float, float, 
     return seconds, first, second
 
 
-def apart(function: Callable[..., Result], *arguments: Any) -> Result:
+def apart[Result](function: Callable[..., Result], *arguments: Any) -> Result:
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
         return pool.submit(function, *arguments).result()
 

@@ -80,7 +80,7 @@ def _layer(content: IO[bytes]) -> Files | None:
                     found[path] = ""
                 elif member.isfile() and (path in (DPKG, SYSTEM) or path.endswith((METADATA, PYTHON))):
                     found[path] = (tar.extractfile(member) or io.BytesIO()).read().decode(errors="replace")
-    except (tarfile.TarError, zstandard.ZstdError):
+    except tarfile.TarError, zstandard.ZstdError:
         return None
     return found
 

@@ -59,7 +59,7 @@ class Inside:
         made = [writer]
         try:
             await self._relay(reader, made)
-        except (OSError, asyncio.IncompleteReadError, asyncio.CancelledError):  # `stop` cancels
+        except OSError, asyncio.IncompleteReadError, asyncio.CancelledError:  # `stop` cancels
             for each in made:
                 each.transport.abort()
 

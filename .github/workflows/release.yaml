@@ -23,7 +23,7 @@ jobs:
         with: {fetch-depth: 0, persist-credentials: false} # tests take earlier releases from the history
       - uses: ./.github/actions/free-disk
       - uses: actions/setup-python@v6
-        with: {python-version: "3.11"}
+        with: {python-version-file: .python-version}
       - uses: mamba-org/setup-micromamba@v2 # for Kubernetes and Helm
       - run: .ci/run
 

@@ -28,11 +28,11 @@ jobs:
       matrix:
         target: [lint, test, test-slow]
         os: [ubuntu-24.04]
-        python: ["3.11", "3.12", "3.13", "3.14"]
+        python: ["3.14", "3.15"]
         include:
-          - {target: test-long, os: ubuntu-24.04, python: "3.11"}
-          - {target: test, os: macos-15, python: "3.13"}
-          - {target: test-slow, os: macos-15, python: "3.13"}
+          - {target: test-long, os: ubuntu-24.04, python: "3.14"}
+          - {target: test, os: macos-15, python: "3.14"}
+          - {target: test-slow, os: macos-15, python: "3.14"}
     steps:
       - uses: actions/checkout@v5
         with: {fetch-depth: 0, persist-credentials: false} # tests take earlier releases from the history
@@ -56,7 +56,7 @@ jobs:
         with: {fetch-depth: 0, persist-credentials: false}
       - uses: actions/setup-python@v6
         with:
-          python-version: ${{ matrix.target == 'test-newest' && '3.x' || '3.11' }}
+          python-version: ${{ matrix.target == 'test-newest' && '3.x' || '3.14' }}
       - run: .ci/leaves-nothing make ${{ matrix.target }}
 
   frameworks:
@@ -72,7 +72,7 @@ jobs:
         with: {fetch-depth: 0, persist-credentials: false}
       - uses: ./.github/actions/free-disk
       - uses: actions/setup-python@v6
-        with: {python-version: "3.11"}
+        with: {python-version-file: .python-version}
       - run: .ci/leaves-nothing make ${{ matrix.target }}
 
   system:
@@ -89,7 +89,7 @@ jobs:
         with: {fetch-depth: 0, persist-credentials: false}
       - uses: ./.github/actions/free-disk
       - uses: actions/setup-python@v6
-        with: {python-version: "3.11"}
+        with: {python-version-file: .python-version}
       - uses: mamba-org/setup-micromamba@v2 # for Kubernetes, Helm, Apptainer and podman
       - name: Allow the user namespaces of Apptainer and podman
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0

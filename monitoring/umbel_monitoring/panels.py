@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Literal, Protocol, Self, TypeVar
+from typing import Any, Literal, Protocol, Self
 
 from grafana_foundation_sdk.builders import common, dashboard, prometheus, stat, statetimeline, table, timeseries, trend
 from grafana_foundation_sdk.models import common as common_models
@@ -50,10 +50,7 @@ class _Common(Protocol):
     def height(self, h: int) -> Self: ...
 
 
-P = TypeVar("P", bound=_Common)
-
-
-def _headed(panel: P, title: str, description: str, unit: str, width: int, height: int) -> P:
+def _headed[P: _Common](panel: P, title: str, description: str, unit: str, width: int, height: int) -> P:
     return panel.title(title).description(description).datasource(SOURCE).unit(unit).span(width).height(height)
 
 

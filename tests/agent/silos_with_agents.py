@@ -16,7 +16,7 @@ import urllib.request
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import yaml
 from api.operator_process import install
@@ -46,11 +46,10 @@ ENDLESS: dict[str, Any] = {
 }
 NUMBERS = itertools.count(1)
 
-T = TypeVar("T")
 Object = dict[str, Any]
 
 
-def until(true: Callable[[], T | None], what: str, told: Callable[[], str] = lambda: "") -> T:
+def until[T](true: Callable[[], T | None], what: str, told: Callable[[], str] = lambda: "") -> T:
     end = time.monotonic() + PATIENCE
     while not (found := true()):
         assert time.monotonic() < end, f"{what}: not within {PATIENCE:.0f} s\n{told()}"

@@ -10,7 +10,6 @@ from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 import yaml
@@ -36,7 +35,6 @@ from umbel_operator.cli.agent.agent import agent
 
 REQUEST = request_of(client())
 OTHER = replace(REQUEST, name="other-x", job="other", uid="other")
-Result = TypeVar("Result")
 
 
 class Silo:
@@ -80,7 +78,7 @@ class Silo:
     def ask(self, *words: str, role: str = "approver") -> str:
         return umbel("agent", *words, *self.options(role))
 
-    def use(self, work: Callable[[SiloStorage], Awaitable[Result]], role: str = "administrator") -> Result:
+    def use[Result](self, work: Callable[[SiloStorage], Awaitable[Result]], role: str = "administrator") -> Result:
         async def run() -> Result:
             async with open_storage(
                 "kubernetes" if self.kubeconfigs else "process",

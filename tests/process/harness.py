@@ -11,7 +11,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import psutil
 import yaml
@@ -23,11 +23,10 @@ LAUNCHER = HERE / "launcher.py"
 PATIENCE = 60.0  # seconds to wait for a condition
 FORK_SERVER = "umbel.runner.forking"  # in its command line
 
-T = TypeVar("T")
 Simulate = Callable[[Mapping[str, Any]], Any]  # runs a manifest, and returns its `umbel.Run`
 
 
-def wait_for(condition: Callable[[], T | None], what: str, patience: float = PATIENCE) -> T:
+def wait_for[T](condition: Callable[[], T | None], what: str, patience: float = PATIENCE) -> T:
     """Poll until ``condition`` gives something true, and return that. A long wait polls less often."""
     began = time.monotonic()
     while not (found := condition()):

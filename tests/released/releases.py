@@ -85,5 +85,5 @@ def kept(given: Any, read: Any) -> bool:
     if isinstance(given, Mapping):
         return isinstance(read, Mapping) and all(key in read and kept(given[key], read[key]) for key in given)
     if isinstance(given, list):
-        return len(given) == len(read) and all(map(kept, given, read))
+        return len(given) == len(read) and all(map(kept, given, read, strict=True))
     return bool(given == read)

@@ -26,7 +26,7 @@ class Machine:
     def __init__(self, folder: Path) -> None:
         self.clone, self.programs, self.sudo_log = folder / "clone", folder / "bin", folder / "sudo.log"
         (self.clone / "hack/tools").mkdir(parents=True)
-        for name in ("hack/setup", "hack/setup-system", "hack/common.sh", "constraints.txt"):
+        for name in ("hack/setup", "hack/setup-system", "hack/common.sh", "constraints.txt", ".python-version"):
             shutil.copy(ROOT / name, self.clone / name)
         self.programs.mkdir()
         for name in UTILITIES:
@@ -71,7 +71,7 @@ def machine(tmp_path: Path) -> Machine:
 def test_an_old_python_is_named(machine: Machine) -> None:
     old = machine.add("python3.9", '[ "$1" = --version ] && echo Python 3.9.2')
     said = machine.refusal("hack/setup", "test", PYTHON=old)
-    assert f"Python 3.11 or newer is needed, but {old} is Python 3.9.2" in said
+    assert f"Python 3.14 or newer is needed, but {old} is Python 3.9.2" in said
 
 
 def test_a_python_that_does_not_exist_is_named(machine: Machine) -> None:

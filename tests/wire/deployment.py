@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import yaml
 from cryptography import x509
@@ -33,8 +33,6 @@ APP = Path(__file__).parent / "app"
 UMBEL = (sys.executable, "-m", "umbel")
 PATIENCE = 60.0  # seconds to wait for a condition
 
-T = TypeVar("T")
-
 
 @contextmanager
 def awaited(what: str) -> Iterator[Callable[[], None]]:
@@ -47,7 +45,7 @@ def awaited(what: str) -> Iterator[Callable[[], None]]:
     yield check
 
 
-async def eventually(condition: Callable[[], T], what: str) -> T:
+async def eventually[T](condition: Callable[[], T], what: str) -> T:
     """Polls until ``condition`` returns something true, and returns that."""
     with awaited(what) as check:
         while not (found := await asyncio.to_thread(condition)):

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 import xxhash
@@ -24,7 +24,6 @@ from .over_http import HttpChannel
 import grpc  # isort: skip  (after grpc_credentials: the environment comes first)
 
 Flat = NDArray[np.uint8]
-T = TypeVar("T")
 
 
 def dial(url: str, credentials: Credentials) -> Any:
@@ -198,7 +197,7 @@ class Member:
         return pb.Ack.FromString(await call(report.SerializeToString(), timeout=PATIENCE))
 
 
-async def answered(call: Callable[[], Awaitable[T]]) -> T:
+async def answered[T](call: Callable[[], Awaitable[T]]) -> T:
     """Repeats ``call`` while grpcio's client loses the server's answer. That happens if the answer comes before the
     client has sent everything; it then reports INTERNAL. Raises grpc.aio.AioRpcError for the server's own errors."""
     with awaited("an answer that grpcio does not lose") as check:

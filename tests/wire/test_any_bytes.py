@@ -151,7 +151,7 @@ def test_a_download_gives_the_model_or_an_error(sent: list[bytes], held: int) ->
         for frame in sent:
             download.add(frame)
         digest = download.verified_digest()
-    except (frames.FrameError, TransportError):
+    except frames.FrameError, TransportError:
         assert sent != MODEL
     else:
         assert (into.tobytes(), digest) == (DATA, DIGEST)

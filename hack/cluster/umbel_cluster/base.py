@@ -13,9 +13,10 @@ from . import archives
 from .tools import ClusterError, cache, installed
 
 RECIPE = 2  # increment this whenever `_make` changes the image
-REFERENCE = "registry.local/umbel-base:trixie"
-SUITE = "trixie"  # has Python 3.13, like the images that users build
-PACKAGES = "ca-certificates,python3,python3-venv"
+REFERENCE = "registry.local/umbel-base:forky"
+SUITE = "forky"  # the first with Python 3.14, which the images that users build have
+PYTHON = "python3.14"
+PACKAGES = f"ca-certificates,{PYTHON},{PYTHON}-venv"
 # Python runs without these files, which make up half of the image.
 LEFT_OUT = [
     "usr/share/doc",
@@ -46,9 +47,12 @@ def _make(folder: Path, path: Path) -> None:
     debootstrap = [installed("debootstrap"), "--variant=minbase", f"--include={PACKAGES}", SUITE, str(root)]
     # The build runs in its own mount namespace, so that its mounts disappear however it ends.
     unshare = [installed("unshare"), "--mount", "--propagation", "private", "--"]
+    # The debootstrap of Debian 12 does not know this suite. It uses one script for all suites, under their names.
+    scripts = shutil.copytree("/usr/share/debootstrap", folder / "debootstrap") / "scripts"
+    shutil.copy(scripts / "sid", scripts / SUITE)
     log = folder / "log"
     with log.open("w") as output:
-        command = [*unshare, *debootstrap, *([mirror] if mirror else [])]
+        command = [*unshare, "env", f"DEBOOTSTRAP_DIR={scripts.parent}", *debootstrap, *([mirror] if mirror else [])]
         if subprocess.run(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output).returncode:
             raise ClusterError("debootstrap failed:\n" + "\n".join(log.read_text().splitlines()[-15:]))
     for name in LEFT_OUT:
@@ -58,7 +62,8 @@ def _make(folder: Path, path: Path) -> None:
         leftover.unlink()
     for of_this_machine in ("etc/resolv.conf", "etc/hostname", *(["etc/apt/sources.list"] if mirror else [])):
         (root / of_this_machine).unlink(missing_ok=True)
-    (root / "usr/bin/python").symlink_to("python3")
+    for name in ("python3", "python"):
+        (root / "usr/bin" / name).symlink_to(PYTHON)
     (root / PIP).mkdir(parents=True)
     tar = ["tar", "--create", "--numeric-owner", "--one-file-system", "--exclude=./dev/*", f"--directory={root}"]
     subprocess.run([*tar, f"--file={layer}", "."], check=True)

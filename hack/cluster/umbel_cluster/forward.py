@@ -41,7 +41,7 @@ async def _accept_connect(reader: asyncio.StreamReader, writer: asyncio.StreamWr
     """Answers the request to a proxy. Returns whether it has asked for a tunnel to ``target``."""
     try:
         request = await reader.readuntil(b"\r\n\r\n")
-    except (asyncio.IncompleteReadError, asyncio.LimitOverrunError):
+    except asyncio.IncompleteReadError, asyncio.LimitOverrunError:
         return False
     is_allowed = request.startswith(f"CONNECT {target} ".encode())
     writer.write(b"HTTP/1.1 200 OK\r\n\r\n" if is_allowed else b"HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n")

@@ -1,33 +1,31 @@
-"""Wrappers for system calls that Python 3.11 lacks."""
+"""System calls for namespaces, mounts and child processes."""
 
 from __future__ import annotations
 
 import ctypes
 import os
+import sys
 from pathlib import Path
 
-CLONE_NEWNS, CLONE_NEWPID, CLONE_NEWNET = 0x00020000, 0x20000000, 0x40000000
 MS_NOSUID, MS_NODEV, MS_NOEXEC, MS_BIND, MS_REC, MS_PRIVATE, MS_SHARED = 2, 4, 8, 4096, 16384, 1 << 18, 1 << 20
 PR_SET_PDEATHSIG = 1
 
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
-def unshare(flags: int) -> None:
-    _check(_libc.unshare(flags), "unshare")
-
-
 def forget_process_namespace() -> None:
     """Makes future children start in this process's own PID namespace again."""
+    assert sys.platform == "linux"
     own = os.open("/proc/self/ns/pid", os.O_RDONLY)
-    _check(_libc.setns(own, CLONE_NEWPID), "setns")
+    os.setns(own, os.CLONE_NEWPID)
     os.close(own)
 
 
 def enter_network(pid: int) -> None:
     """Moves the calling thread into the network namespace of `pid`."""
+    assert sys.platform == "linux"
     with open(f"/proc/{pid}/ns/net") as namespace:
-        _check(_libc.setns(namespace.fileno(), CLONE_NEWNET), "setns")
+        os.setns(namespace, os.CLONE_NEWNET)
 
 
 def mount(source: str, target: Path, kind: str = "", flags: int = 0, data: str = "") -> None:

@@ -41,7 +41,7 @@ def serve(own: Layout, answer: int) -> NoReturn:
     network.load_modules()
     cgroups.create(own.cgroup)
     # The next child is the first process of a namespace.
-    linux.unshare(linux.CLONE_NEWPID)
+    os.unshare(os.CLONE_NEWPID)
     signal.pthread_sigmask(signal.SIG_BLOCK, ENDING)
     first = os.fork()
     if first == 0:
@@ -65,11 +65,12 @@ ENDING = {signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD}
 
 
 def _inside(own: Layout, listeners: inside.Listeners, tell: int) -> NoReturn:
+    assert sys.platform == "linux"
     signal.pthread_sigmask(signal.SIG_UNBLOCK, ENDING)
     try:
         linux.die_with_parent(signal.SIGKILL)
         cgroups.join(own.cgroup)
-        linux.unshare(linux.CLONE_NEWNS | linux.CLONE_NEWNET)
+        os.unshare(os.CLONE_NEWNS | os.CLONE_NEWNET)
         inside.run(own, listeners, lambda: _tell(tell, {"ready": True}))
     except BaseException as error:
         traceback.print_exc()

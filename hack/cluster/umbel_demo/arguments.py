@@ -88,7 +88,7 @@ def _login(text: str, host: str) -> Path:
     try:
         logins = json.loads(path.read_text())["auths"]
         hosts = {name.partition("/")[0] for name, login in logins.items() if login["auth"]}
-    except (ValueError, LookupError, TypeError, AttributeError):
+    except ValueError, LookupError, TypeError, AttributeError:
         hosts = set()
     if hosts != {host}:
         raise ClusterError(f"LOGIN={text}: must have a password for {host}, and for no other registry; name {wanted}")

@@ -84,5 +84,5 @@ def includes(live: Any, wanted: Any) -> bool:
     if isinstance(wanted, list | tuple):
         if not isinstance(live, list | tuple):
             return live is None and not wanted
-        return len(live) == len(wanted) and all(map(includes, live, wanted))
+        return len(live) == len(wanted) and all(map(includes, live, wanted, strict=True))
     return bool(live == wanted) or (live is None and wanted == "")

@@ -110,7 +110,7 @@ def read_bundle(path: Path) -> Bundle:
         raise BundleError(f"{path}: url: {url} is not an https:// address, nor wss://host[:port] of an entrance")
     try:
         x509.load_pem_x509_certificates(authorities.encode())
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         raise BundleError(
             f"{path}: authorities: invalid certificates; use the file exactly as it was printed"
         ) from None
@@ -188,7 +188,7 @@ def issued_by_one_of(certificate: x509.Certificate, authorities: str) -> bool:
     for issuer in x509.load_pem_x509_certificates(authorities.encode()):
         try:
             certificate.verify_directly_issued_by(issuer)
-        except (ValueError, TypeError, InvalidSignature):
+        except ValueError, TypeError, InvalidSignature:
             continue
         return True
     return False

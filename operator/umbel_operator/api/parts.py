@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, fields
 from datetime import datetime
 from functools import cache
-from typing import Annotated, Any, ClassVar, TypeVar, cast
+from typing import Annotated, Any, ClassVar, cast
 
 from pydantic import AfterValidator, ConfigDict, TypeAdapter, ValidationError
 from pydantic.alias_generators import to_camel
@@ -62,10 +62,9 @@ class StatusPart:
 
 
 SCALARS = (str, int, float)
-P = TypeVar("P", bound=StatusPart)
 
 
-def read_part(form: type[P], stored: object) -> tuple[P, tuple[str, ...]]:
+def read_part[P: StatusPart](form: type[P], stored: object) -> tuple[P, tuple[str, ...]]:
     """Reads a status, and leaves out unknown keys and malformed values. All fields of ``form`` need a default.
 
     Returns:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from ipaddress import ip_network
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import urlsplit
 
 import click
@@ -12,7 +12,6 @@ import click
 from umbel.errors import CliError
 from umbel_operator.hub.settings import TracingSettings
 
-Command = TypeVar("Command", bound=Callable[..., Any])
 PORT = click.IntRange(1, 65535)
 OPTIONS = (
     click.option(
@@ -30,7 +29,7 @@ OPTIONS = (
 )
 
 
-def options(command: Command) -> Command:
+def options[Command: Callable[..., Any]](command: Command) -> Command:
     """Adds the options. Their values arrive as arguments whose names begin with ``traces``."""
     for option in reversed(OPTIONS):
         command = option(command)

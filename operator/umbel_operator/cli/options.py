@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import TypeVar
 
 import click
 
@@ -13,8 +12,6 @@ from umbel.errors import CliError
 from umbel_operator.cli.hub_labels import find_hub_labels
 from umbel_operator.kube import ApiError, Kube
 from umbel_operator.kube.kubeconfig import AccessError, default_kubeconfig
-
-Result = TypeVar("Result")
 
 KUBECONFIG = click.option(
     "--kubeconfig", type=click.Path(path_type=Path), help="Kubeconfig for the hub. Default: the one that kubectl uses."
@@ -27,7 +24,7 @@ KUBECONFIG_OR_POD = click.option(
 CONTEXT = click.option("--context", help="Context of the kubeconfig. Default: the current one.")
 
 
-def with_hub(
+def with_hub[Result](
     kubeconfig: Path | None, context: str | None, work: Callable[[Kube], Awaitable[Result]], *, or_pod: bool = False
 ) -> Result:
     """Runs ``work`` with a connection to the hub.

@@ -6,12 +6,9 @@ import asyncio
 import math
 import time
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from umbel_operator.kube import ApiError, Kube
 from umbel_operator.kube.kubeconfig import AccessError
-
-T = TypeVar("T")
 
 PAUSE_SECONDS = 1.0
 RECOVERY_SECONDS = 60.0  # a restarted API server refuses everybody until it has loaded the accounts and their roles
@@ -31,7 +28,7 @@ class OutageRetrier:
         self._recovers_until = -math.inf
         self._was_logged_in = False
 
-    async def call(self, request: Callable[[], Awaitable[T]], *, uses_pods: bool = False) -> T:
+    async def call[T](self, request: Callable[[], Awaitable[T]], *, uses_pods: bool = False) -> T:
         """Sends ``request``, and retries it during an outage.
 
         Args:

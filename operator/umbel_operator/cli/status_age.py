@@ -43,7 +43,7 @@ async def _read_idle_seconds(kube: Kube, namespace: str) -> float | None:
     """Returns how long ago the operator last worked, or None if its Lease cannot be read."""
     try:
         lease = await kube.get(LEASE, HEARTBEAT, namespace)
-    except (ApiError, AccessError):
+    except ApiError, AccessError:
         return None
     if lease is None:
         return None

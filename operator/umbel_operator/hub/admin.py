@@ -125,7 +125,7 @@ class Admin:
         except aiohttp.ClientConnectorError as error:  # its own text shows the TLS context as a Python object
             failure = NotListening if isinstance(error.os_error, ConnectionRefusedError) else Unreachable
             raise failure(f"cannot connect to {address}: {error.os_error}") from None
-        except (aiohttp.ContentTypeError, json.JSONDecodeError, RecursionError):
+        except aiohttp.ContentTypeError, json.JSONDecodeError, RecursionError:
             raise Malformed("it is not JSON") from None
         except (aiohttp.ClientError, TimeoutError, OSError, ValueError) as error:
             raise Unreachable(str(error) or type(error).__name__) from None

@@ -193,6 +193,6 @@ def _has_ended_here(holder: str) -> bool:
         os.kill(int(pid), 0)
     except ProcessLookupError:
         return True
-    except (PermissionError, OverflowError):
+    except PermissionError, OverflowError:
         return False
     return int(pid) == os.getpid()  # in a container, every start has the same number

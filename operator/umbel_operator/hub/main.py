@@ -8,7 +8,7 @@ import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from umbel.wire import pki
 from umbel.wire.listening import listen
@@ -36,7 +36,6 @@ START_PAUSE_SECONDS = 2.0
 STOP_SECONDS = 15.0
 
 Work = Coroutine[Any, Any, None]
-T = TypeVar("T")
 
 GAUGE_SECONDS = 5.0
 
@@ -164,7 +163,7 @@ async def _run(main: Work, work: list[Work], stop: asyncio.Event) -> None:
         await asyncio.gather(*others, handling, return_exceptions=True)
 
 
-async def _until_it_works(call: Callable[[], Awaitable[T]], settings: HubSettings, stop: asyncio.Event) -> T | None:
+async def _until_it_works[T](call: Callable[[], Awaitable[T]], settings: HubSettings, stop: asyncio.Event) -> T | None:
     """Repeats a call to the API server, and returns its result; None if ``stop`` is set before."""
     while not stop.is_set():
         try:

@@ -73,7 +73,7 @@ class RegistryHttpClient:
                 if received > max_bytes:
                     raise CliError(f"{host}: has sent more than the expected {max_bytes:,} bytes")
                 yield chunk
-        except (aiohttp.ClientError, OSError):
+        except aiohttp.ClientError, OSError:
             raise CliError(f"{host}: the download was interrupted after {received:,} bytes; try again") from None
         finally:
             response.close()

@@ -72,7 +72,7 @@ def read_image(source: ImageSource) -> Image:
         platforms = tuple(_platforms(source, top))
         if not platforms:
             raise ValueError("its index has no platform")
-    except (KeyError, TypeError, AttributeError, RecursionError):
+    except KeyError, TypeError, AttributeError, RecursionError:
         raise CliError(f"{name}: not a container image, or its manifest is corrupt") from None
     except ValueError as error:
         raise CliError(f"{name}: not a valid container image: {error}") from None

@@ -51,9 +51,9 @@ def find_login(image: ImageReference) -> Login | None:
         try:
             if login := _login_in(json.loads(file.read_bytes().strip() or b"{}"), image):
                 return replace(login, source=f"{login.source}, named in {file}" if login.source else str(file))
-        except (FileNotFoundError, PermissionError):  # sudo and su leave another user's folders in the environment
+        except FileNotFoundError, PermissionError:  # sudo and su leave another user's folders in the environment
             continue
-        except (OSError, ValueError, TypeError, AttributeError):
+        except OSError, ValueError, TypeError, AttributeError:
             raise CliError(f"{file}: its login for {image.registry} cannot be read; log in again") from None
     return None
 
@@ -153,7 +153,7 @@ def _ask_helper(helper: str, server: str) -> Login | None:
     try:
         answer = {key.lower(): value for key, value in json.loads(result.stdout).items()}
         user, secret = answer["username"], answer["secret"]
-    except (ValueError, KeyError, AttributeError):
+    except ValueError, KeyError, AttributeError:
         raise failure("its answer is not JSON with a Username and a Secret") from None
     login = _stored_login(
         {"identitytoken": secret} if user == HELPER_TOKEN_USER else {"username": user, "password": secret}

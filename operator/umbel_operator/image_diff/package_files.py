@@ -80,7 +80,7 @@ def assign_to_packages(
     try:
         before = _Claims(old, other_versions=new.versions, metadata=metadata)
         after = _Claims(new, other_versions=old.versions, metadata=metadata)
-    except (_MissingMetadataError, csv.Error):
+    except _MissingMetadataError, csv.Error:
         return result
     protected = _ProtectedPaths(old.files, before, after)
     folder_owners: dict[str, str] = {}

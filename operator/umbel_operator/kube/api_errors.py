@@ -48,7 +48,7 @@ def error_of(response: aiohttp.ClientResponse, text: str) -> ApiError:
         message = status.get("message") or ""
         causes = (status.get("details") or {}).get("causes") or ()
         fields = tuple(cause["field"] for cause in causes if cause.get("field"))
-    except (ValueError, AttributeError):
+    except ValueError, AttributeError:
         reason = response.reason or ""
         message = text[:300]
         fields = ()

@@ -171,7 +171,7 @@ def _client(reach: Access) -> WsApiClient:
         connection_pool_maxsize=0,
         client_session_kwargs=_session_options(reach),
     )
-    # Python 3.13 refuses CAs without key identifiers, such as those of EKS clusters made before 1.17.
+    # By default, Python refuses CAs without key identifiers, such as those of EKS clusters made before 1.17.
     config.disable_strict_ssl_verification = True
     if not (reach.certificate and reach.key):
         return WsApiClient(config)

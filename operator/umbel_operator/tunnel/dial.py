@@ -130,7 +130,7 @@ async def dial(entrance: Entrance, target: str) -> AsyncIterator[Tunnel]:
         if response.connection is not None:
             transport = response.connection.transport
             if transport is not None:
-                stack.callback(_abort, transport)
+                stack.callback(transport.abort)
         return response
 
     within = aiohttp.ClientTimeout(total=OPEN_SECONDS)
@@ -154,11 +154,6 @@ async def _not_redirected(request: aiohttp.ClientRequest, handler: aiohttp.Clien
         f"does not follow; configure the hub's ingress and the proxy to forward {protocol.PATH} without a login or a "
         "redirect",
     )
-
-
-def _abort(transport: asyncio.Transport) -> None:
-    with contextlib.suppress(AttributeError):  # Python 3.11.2 cannot abort a TLS connection that has ended
-        transport.abort()
 
 
 async def _connect(session: aiohttp.ClientSession, entrance: Entrance) -> aiohttp.ClientWebSocketResponse:
@@ -213,7 +208,7 @@ async def _request(socket: aiohttp.ClientWebSocketResponse, entrance: Entrance, 
                 request = protocol.signed(challenge, target, entrance.silo, entrance.key)
             await socket.send_str(request.model_dump_json())
             verdict = protocol.read(protocol.TunnelVerdict, (await socket.receive()).data)
-    except (ValueError, OSError, aiohttp.ClientError):
+    except ValueError, OSError, aiohttp.ClientError:
         remedy = "configure the hub's ingress and the proxy to forward its messages"
         raise TunnelError(WEBSOCKET, f"the WebSocket was opened, but the entrance did not respond; {remedy}") from None
     if verdict.refused:
@@ -239,7 +234,7 @@ def _context(authorities: str, file: str, _stamp: object) -> ssl.SSLContext:
 def tls_context(file: str) -> ssl.SSLContext:
     """Returns a new context that trusts the machine's CAs, and those in ``file`` if given. Raises TunnelError."""
     context = ssl.create_default_context()
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Python 3.13 refuses many private CAs
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # the default refuses many private CAs
     try:
         if file:  # OpenSSL reads it too, but says nothing if it cannot
             context.load_verify_locations(file)

@@ -9,7 +9,6 @@
 from __future__ import annotations
 
 import json
-from typing import TypeVar
 
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import hashes
@@ -74,10 +73,7 @@ class TunnelVerdict(Message):
     message: str = ""
 
 
-M = TypeVar("M", bound=Message)
-
-
-def read(kind: type[M], text: object) -> M:
+def read[M: Message](kind: type[M], text: object) -> M:
     """Parses a message of the given kind.
 
     Raises:
@@ -97,7 +93,7 @@ def is_signed_by(key: ec.EllipticCurvePublicKey, request: TunnelRequest, challen
     statement = _statement(challenge, request.target, request.silo)
     try:
         key.verify(bytes.fromhex(request.signature), statement, ec.ECDSA(hashes.SHA256()))
-    except (InvalidSignature, ValueError):
+    except InvalidSignature, ValueError:
         return False
     return True
 

@@ -143,7 +143,7 @@ def _to_array(name: str, value: object) -> NDArray[Any]:
         raise Unencodable("OutOfRange", name, "is too large for a sum in int64; use floats")
     try:
         array = np.asarray(value)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         array = np.asarray(None)  # an array of objects, which is refused below
     if array.dtype.kind not in "biuf" or array.ndim > MAX_DIMENSIONS or np.ma.is_masked(value):
         raise Unencodable("InvalidAnswer", name, "is not a number or an array of numbers")

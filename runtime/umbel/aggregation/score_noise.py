@@ -79,7 +79,7 @@ def _restore_secret(saved: Json) -> bytes:
         return b"" if _has_noisy_groups(saved) else secrets.token_bytes(SECRET_BYTES)
     try:
         secret = bytes.fromhex(saved[STATE_KEY])
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return b""
     return secret if len(secret) == SECRET_BYTES else b""
 

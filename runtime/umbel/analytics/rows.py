@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
@@ -20,7 +19,6 @@ from umbel.tables.table import table_of
 Floats = NDArray[np.float64]
 Batch = dict[str, Floats]
 Step = Describe | Glm | Survival | Trees
-Kind = TypeVar("Kind", bound=Step)
 
 
 def analysis_of(ctx: QuestionContext) -> Analysis:
@@ -58,7 +56,7 @@ def find_uncollected_columns(analysis: Analysis, index: int, settings: TableSett
     return [name for name, column in read.items() if settings.lacks(column.from_ or name)]
 
 
-def step_of(ctx: QuestionContext, index: int, *kinds: type[Kind]) -> tuple[Analysis, Kind]:
+def step_of[Kind: Step](ctx: QuestionContext, index: int, *kinds: type[Kind]) -> tuple[Analysis, Kind]:
     """Returns the approved analysis, and its step at this index.
 
     Raises:

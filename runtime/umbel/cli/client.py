@@ -331,7 +331,7 @@ def _is_pool(tls: Path | None) -> bool:
 
     try:
         return pki.owner(tls / IDENTITY[0])[0] == "pool"
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
 
 

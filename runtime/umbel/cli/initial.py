@@ -72,5 +72,5 @@ def initial_command(path: Path, out: Path | None) -> int:
 def _is_own(file: Path) -> bool:
     try:
         return bool(read_safetensors(file).of_script)
-    except (ValueError, OSError):
+    except ValueError, OSError:
         return False

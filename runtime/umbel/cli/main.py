@@ -161,7 +161,7 @@ def run(arguments: list[str] | None = None) -> int:
     """Returns the exit code. A user's error is printed as one line, and a fault of the program with its traceback."""
     try:
         code = umbel.main(arguments, prog_name="umbel", standalone_mode=False)
-    except (click.Abort, KeyboardInterrupt):
+    except click.Abort, KeyboardInterrupt:
         return exit_codes.INTERRUPTED
     except click.ClickException as error:
         with contextlib.suppress(OSError):

@@ -81,6 +81,6 @@ def _read_comparison(directory: Path) -> compare_page.ComparisonTables:
     """
     try:
         return compare_page.ComparisonTables(**json.loads((directory / compare_page.TABLES).read_bytes()))
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         fault = f"{directory} has no readable {compare_page.TABLES}, which Umbel 0.8 and newer writes"
         raise CliError(f"--export: {fault}; run `umbel compare` again") from None

@@ -236,7 +236,7 @@ def _follow(hub: HubClient, run: RunDirectory, *, quiet: bool) -> int:
     except KeyboardInterrupt:
         click.echo(f"Stopped waiting; the job keeps running. Continue with: {again}", err=True)
         return exit_codes.INTERRUPTED
-    except (JobGone, BrokenPipeError):
+    except JobGone, BrokenPipeError:
         raise
     except (CliError, OSError) as error:
         raise CliError(f"{error}\nThe job was not changed. Continue with: {again}") from None

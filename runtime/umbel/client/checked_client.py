@@ -14,7 +14,6 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from umbel.client import initial
 from umbel.client.channel.memory import Buffers
@@ -53,8 +52,6 @@ from umbel.sdk.data_names import file_metadata
 from umbel.sdk.step_counter import StepCounter
 from umbel.tensors.frozen import difference
 from umbel.tensors.layout import SETTINGS, matches
-
-Value = TypeVar("Value")
 
 log = logging.getLogger("umbel.client")
 
@@ -405,7 +402,7 @@ class CheckedClient(Caller):
         return overwrite(self._shown, changed(constant, call, **fields))
 
 
-def _or_app_error(method: str, call: Callable[[], Value]) -> Value:
+def _or_app_error[Value](method: str, call: Callable[[], Value]) -> Value:
     try:
         return call()
     except (Unsupported, initial.InitialError) as error:

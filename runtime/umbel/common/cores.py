@@ -4,12 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
 
 MOST_THREADS = 4  # NumPy needs Python's lock between two operations, so more would mostly wait for it
 
-Item = TypeVar("Item")
-Result = TypeVar("Result")
 
 _threads = 1
 
@@ -20,7 +17,7 @@ def use(cores: int) -> None:
     _threads = min(cores, MOST_THREADS)
 
 
-def each(work: Callable[[Item], Result], items: Sequence[Item]) -> list[Result]:
+def each[Item, Result](work: Callable[[Item], Result], items: Sequence[Item]) -> list[Result]:
     """Returns the results in the order of the items. No work goes on after it has returned or raised."""
     if _threads < 2 or len(items) < 2:
         return [work(item) for item in items]

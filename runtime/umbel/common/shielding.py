@@ -1,19 +1,16 @@
 """Lets work go on when its caller is cancelled.
 
-From Python 3.14 on, `asyncio.shield` logs a traceback if the work then fails. But that is the usual end of a request to
-a process or a connection that is being closed.
+`asyncio.shield` logs a traceback if the work then fails. But that is the usual end of a request to a process or a
+connection that is being closed.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-async def shielded(work: Awaitable[T]) -> T:
+async def shielded[T](work: Awaitable[T]) -> T:
     task = asyncio.ensure_future(work)
     task.add_done_callback(lambda done: done.cancelled() or done.exception())  # retrieve it for asyncio
     await asyncio.wait([task])

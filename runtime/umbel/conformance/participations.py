@@ -8,7 +8,7 @@ from typing import Any
 
 from umbel.common.contracts.protocol_features import COUNTS_PARTICIPATIONS
 from umbel.conformance.played_server import PlayedSession
-from umbel.conformance.scenario import ACCEPTED, QUIET_SECONDS, ClientFault, Scenario, Value
+from umbel.conformance.scenario import ACCEPTED, QUIET_SECONDS, ClientFault, Scenario
 from umbel.privacy.terms import NoiseTerms
 from umbel.wire import umbel_pb2 as pb
 
@@ -80,7 +80,7 @@ async def _join_bounded_job(scenario: Scenario) -> PlayedSession | None:
     return session
 
 
-async def _repeat_task(scenario: Scenario, session: PlayedSession, reaction: Awaitable[Value]) -> Value:
+async def _repeat_task[Value](scenario: Scenario, session: PlayedSession, reaction: Awaitable[Value]) -> Value:
     """Sends the task of round 1 until the client reacts, and returns the result of ``reaction``."""
     reacting = asyncio.ensure_future(reaction)
     try:

@@ -52,7 +52,7 @@ class PlayedSession:
         self.send(pb.ServerMessage(refused=messages.refused(reason, seconds)))
         self.end()
 
-    async def run(self, inbound: AsyncIterator[pb.ClientMessage]) -> AsyncGenerator[pb.ServerMessage, None]:
+    async def run(self, inbound: AsyncIterator[pb.ClientMessage]) -> AsyncGenerator[pb.ServerMessage]:
         reading = asyncio.create_task(self._read(inbound))
         try:
             while (message := await self._outbound.get()) is not None:
@@ -98,7 +98,7 @@ class PlayedServer:
         self.model = model
         self.refused: list[str] = []
 
-    def session(self, silo: str, inbound: AsyncIterator[pb.ClientMessage]) -> AsyncGenerator[pb.ServerMessage, None]:
+    def session(self, silo: str, inbound: AsyncIterator[pb.ClientMessage]) -> AsyncGenerator[pb.ServerMessage]:
         played = PlayedSession()
         self.sessions.put_nowait(played)
         return played.run(inbound)

@@ -9,7 +9,7 @@ import signal
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -33,8 +33,6 @@ GRACE_SECONDS = 5.0
 FAR = 10.0  # how many updates the model of `far_model` is away from the first one
 QUIET_SECONDS = 5.0  # a client that has to stay away must not connect for this long
 ACCEPTED, AGAIN, CLOSED = (pb.Ack(code=code) for code in (pb.ACCEPTED, pb.TRY_AGAIN, pb.ROUND_CLOSED))
-
-Value = TypeVar("Value")
 
 
 class ClientFault(UmbelError):
@@ -91,7 +89,7 @@ class Scenario:
         await self.process.wait()
         self.process = await self._start()
 
-    async def within(self, awaited: Awaitable[Value], what: str, seconds: float | None = None) -> Value:
+    async def within[Value](self, awaited: Awaitable[Value], what: str, seconds: float | None = None) -> Value:
         """Awaits a result with a timeout.
 
         Args:

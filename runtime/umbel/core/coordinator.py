@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from umbel.aggregation.round_aggregation import AdmittedUpdate, RoundResult
 from umbel.aggregation.single_updates import SingleUpdateStrategy
@@ -36,7 +36,6 @@ from umbel.rounds import reasons
 from umbel.rounds.engine import Engine
 from umbel.rounds.members.membership import Membership
 
-T = TypeVar("T")
 Snapshot = dict[str, Any]  # the round engine's state
 
 MAX_RECEIPTS = 65_536  # devices of a pool may never come back for theirs; the oldest go first
@@ -301,7 +300,7 @@ class Coordinator:
         start = RoundStart.of(action.round, self._weights, action.planned_steps)
         self._host.submit(partial(self._call_strategy, partial(self.model.open, start)))
 
-    def _call_strategy(self, work: Callable[[], T]) -> T | None:
+    def _call_strategy[T](self, work: Callable[[], T]) -> T | None:
         """Does work that calls the strategy. An exception fails the job: another attempt would end the same way."""
         try:
             return work()

@@ -212,6 +212,6 @@ def _round_partial_means(results: Json, sums: Reducer) -> Json:
 def _keep_only_loss(record: RoundRecord, results: Json) -> dict[str, Any]:
     """Returns the loss without its interval and its number of examples, and counts the other metrics as withheld."""
     record.withhold({MISSING_SILO: len(results["metrics"].keys() - {LOSS})})
-    shown = select_metrics(results, {LOSS}) | {"examples": None}
+    shown: dict[str, Any] = select_metrics(results, {LOSS}) | {"examples": None}
     emptied: dict[str, Json] = {key: {} for key in ("intervals", "subgroups") if key in shown}
     return shown | emptied | ({"pooled": {name: {} for name in shown["pooled"]}} if "pooled" in shown else {})

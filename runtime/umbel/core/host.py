@@ -6,12 +6,11 @@ A server awaits threads and files in these methods. A simulation waits for nothi
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Mapping, Sequence
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from umbel.core.round_record import RoundRecord
 from umbel.rounds import actions as do
 
-T = TypeVar("T")
 SavedState = dict[str, Any]  # the coordinator's state, ready for JSON
 Step = Callable[[], Coroutine[Any, Any, None]]
 
@@ -34,7 +33,7 @@ class Host(Protocol):
     def submit(self, work: Callable[[], None]) -> None:
         """Does arithmetic that raises nothing, at once or in another thread, in the order of the calls."""
 
-    async def compute(self, work: Callable[[], T]) -> T:
+    async def compute[T](self, work: Callable[[], T]) -> T:
         """Does arithmetic after everything that was submitted."""
 
     def finish(self, end: do.Finish) -> None:

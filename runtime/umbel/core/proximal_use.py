@@ -18,7 +18,7 @@ class _Watched(dict[str, float]):
         return super().__getitem__(key)
 
     def get(self, key: str, default: Any = None) -> Any:
-        return self[key] if key in self else default  # noqa: SIM401, this is `get`
+        return self[key] if key in self else default
 
     def __iter__(self) -> Iterator[str]:  # with it, copies are made through `__getitem__` too
         self.read = True

@@ -75,7 +75,7 @@ def write_card(folder: Path, source: Source, saved: SavedModel) -> None:
     else:
         try:
             lines += _describe_training(source.record)
-        except (KeyError, TypeError, ValueError, AttributeError):
+        except KeyError, TypeError, ValueError, AttributeError:
             raise ExportError(f"{locate_record(source.model)}: is corrupt; restore, move or delete it") from None
     (folder / CARD).write_text("\n".join(lines) + "\n", "utf-8")
 

@@ -217,7 +217,7 @@ def _read_settings(record: Record, job: FederatedJob, model: Path) -> tuple[int,
         spec = record["manifest"]["spec"]
         seed = int(spec.get("seed", 0))
         trained = _name_settings(spec["app"], spec["app"]["config"])
-    except (KeyError, TypeError, ValueError, AttributeError):
+    except KeyError, TypeError, ValueError, AttributeError:
         raise ExportError(f"{locate_record(model)}: is corrupt; restore, move or delete it") from None
     app = redact_manifest(job)["spec"]["app"]
     settings = job.spec.settings()

@@ -27,7 +27,7 @@ def read(name: str) -> Any:
     try:
         path = find_folder() / "entries" / name
         checksum, _, text = path.read_bytes().partition(b"\n")
-    except (OSError, RuntimeError):
+    except OSError, RuntimeError:
         return None
     if checksum != _checksum(name, text):
         return None

@@ -185,7 +185,7 @@ class CodeLayerBuild:
         done = self.builder.run(self.image, ["python", "-m", "umbel.images.contents"])
         try:
             return None if done.returncode else Contents(*json.loads(last_line(done.stdout)))
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             return None
 
     def _build_foundation(self, name: str, earlier: str) -> None:

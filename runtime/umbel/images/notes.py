@@ -11,7 +11,6 @@ import os
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
-from typing import TypeVar
 
 import xxhash
 
@@ -64,9 +63,6 @@ class StoredSettings:
     pushed: bool = False
 
 
-Stored = TypeVar("Stored", Note, StoredSettings)
-
-
 def read_note(manifest: Path) -> Note:
     """Returns the manifest's note, which is empty if it is missing or damaged."""
     return _read(Note, manifest) or Note()
@@ -90,10 +86,10 @@ def write_settings(manifest: Path, settings: StoredSettings) -> None:
     _write(settings, manifest.parent)
 
 
-def _read(kind: type[Stored], subject: Path) -> Stored | None:
+def _read[Stored: (Note, StoredSettings)](kind: type[Stored], subject: Path) -> Stored | None:
     try:
         return kind(**json.loads(_locate(kind, subject).read_bytes()))
-    except (OSError, RuntimeError, ValueError, TypeError):
+    except OSError, RuntimeError, ValueError, TypeError:
         return None
 
 
@@ -117,7 +113,7 @@ def digest_inputs(manifest: Path, selection: Selection, arguments: Sequence[obje
         paths = [*selection.files, *selection.empty_folders]
         described = [(str(path), _describe(selection.folder / path, manifest)) for path in paths]
         recipe = selection.containerfile.read_bytes().hex()
-    except (OSError, CliError):
+    except OSError, CliError:
         return ""
     return xxhash.xxh3_128_hexdigest(json.dumps([arguments, recipe, described]).encode())
 

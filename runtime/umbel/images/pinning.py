@@ -30,7 +30,7 @@ def with_image(text: str, image: str) -> str:
         wanted["spec"]["app"]["image"] = image
         if _content(edited) == wanted:
             return edited
-    except (KeyError, JobError):
+    except KeyError, JobError:
         pass
     raise CliError(f"spec.app.image: cannot be edited in this manifest; set it yourself to {image}")
 

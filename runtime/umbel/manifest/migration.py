@@ -10,15 +10,13 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from dataclasses import replace
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from pydantic.alias_generators import to_snake
 
 from umbel.manifest import strategies
 from umbel.manifest.fields.job import DEFAULTS_RELEASE, FederatedJob
 from umbel.manifest.fields.scalars import Part, PartWithUnset
-
-P = TypeVar("P", bound=Part)
 
 FIRST_DEFAULTS = ""  # the record of a job that began before 0.5, when none was kept
 DEFAULTS_OF_0_10 = "0.5"  # the record of a job that began under 0.5 to 0.10
@@ -114,7 +112,7 @@ def _with_values(job: FederatedJob, values: Mapping[str, Any]) -> FederatedJob:
     return job
 
 
-def _filled(part: P, names: list[str], value: Any) -> P:
+def _filled[P: Part](part: P, names: list[str], value: Any) -> P:
     """Returns ``part`` with ``value`` in each unset field to which ``names`` lead."""
     name, *rest = names
     present = getattr(part, name)

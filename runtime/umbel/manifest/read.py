@@ -49,7 +49,7 @@ def _facts_of_run(path: Path) -> dict[str, Any]:
     """Returns the run.json of the run in whose folder this manifest is the copy, or else nothing."""
     try:
         facts = json.loads(path.with_name("run.json").read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return {}
     is_copy = path.name == "job.yaml" and isinstance(facts, dict) and "uid" in facts
     return upgrade_facts(facts, path.parent) if is_copy else {}

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from typing import TypeVar
 
 from umbel.common.contracts.absence_timeout import patience_seconds
 from umbel.common.contracts.script_length import UNCAPPED
@@ -17,8 +16,6 @@ from umbel.manifest.fields.rounds import DAY, EVALUATION_SECONDS, GATHER_SECONDS
 from umbel.manifest.migration import is_new
 from umbel.manifest.strategies import LEAST_THRESHOLD
 from umbel.manifest.traits import Trait
-
-Pod = TypeVar("Pod", Server, Silo)
 
 
 def resolve(job: FederatedJob, *, simulated: bool = False) -> FederatedJob:
@@ -51,7 +48,7 @@ def resolve(job: FederatedJob, *, simulated: bool = False) -> FederatedJob:
     return job.model_copy(update={"spec": spec})
 
 
-def _with_requests(part: Pod) -> Pod:
+def _with_requests[Pod: (Server, Silo)](part: Pod) -> Pod:
     """Lets a pod reserve what the job limits it to, because schedulers and autoscalers count only requests."""
     resources = part.resources
     if not resources.implied_requests:

@@ -39,9 +39,9 @@ class BoundedLoader(yaml.SafeLoader):
         self._size = 0  # of the document so far: its scalars' characters, and one separator for each node
         self._level = 0  # of the current node
         self._deepest = 0  # level within the current node
-        self._extents: dict[yaml.Node | None, tuple[int, int]] = {}  # the size and height of each anchored node
+        self._extents: dict[yaml.Node, tuple[int, int]] = {}  # the size and height of each anchored node
 
-    def compose_node(self, parent: yaml.Node | None, index: int) -> yaml.Node | None:
+    def compose_node(self, parent: yaml.Node | None, index: yaml.Node | int | None) -> yaml.Node:
         event = self.peek_event()  # type: ignore[no-untyped-call]
         mark: yaml.Mark = event.start_mark
         if isinstance(event, yaml.AliasEvent):

@@ -86,7 +86,7 @@ def concentration(alpha: float) -> float:
     """Checks the parameter of a Dirichlet distribution. Beyond the bounds, rounding would decide about rows."""
     try:
         number = float(alpha)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         number = math.nan
     if not 1e-6 <= number <= 1e6:
         raise PartitionError(f"alpha must be a number from 0.000001 (most unequal) to 1,000,000 (equal), not {alpha!r}")

@@ -41,7 +41,7 @@ def endorser(endorsement: str, job_uid: str, terms_digest: bytes, silo: str, cli
         raw = bytes.fromhex(endorsement)
         key = Ed25519PublicKey.from_public_bytes(raw[:KEY_BYTES])
         key.verify(raw[KEY_BYTES:], _statement(job_uid, terms_digest, silo, client))
-    except (ValueError, InvalidSignature):
+    except ValueError, InvalidSignature:
         return None
     return fingerprint(key)
 

@@ -75,7 +75,7 @@ def _read_schedules(path: Path) -> dict[str, NoiseSchedule]:
         }
     except FileNotFoundError:
         return {}
-    except (ValueError, TypeError, KeyError, AttributeError):
+    except ValueError, TypeError, KeyError, AttributeError:
         raise DamagedSchedule(f"{path} is corrupt; restore it, or start a new job") from None
 
 

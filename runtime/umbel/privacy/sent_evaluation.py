@@ -35,7 +35,7 @@ class SentEvaluation:
             metrics = {name: float(value) for name, value in fields["metrics"].items()}
             sha256 = bytes.fromhex(fields["model_sha256"]).hex()
             return cls(**fields | {"metrics": metrics, "model_sha256": sha256, "examples": int(fields["examples"])})
-        except (OSError, ValueError, TypeError, KeyError, AttributeError):
+        except OSError, ValueError, TypeError, KeyError, AttributeError:
             return None
 
     def save(self, state: Path) -> None:

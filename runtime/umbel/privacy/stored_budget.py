@@ -28,7 +28,7 @@ class StoredBudget:
         self._spent: dict[str, int] | None = None  # None without a file, until a task names the round
         try:
             self._spent = read_spent(self._path)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             self._spent = dict(self._max_attempts)
 
     def _get_spent(self, round_: int) -> dict[str, int]:
@@ -70,5 +70,5 @@ def read_spent(path: Path) -> dict[str, int] | None:
         return {kind: int(stored[kind]) for kind in KINDS}
     except FileNotFoundError:
         return None
-    except (TypeError, KeyError):
+    except TypeError, KeyError:
         raise ValueError("it is corrupt") from None

@@ -283,7 +283,8 @@ class JobTerms:
                 fields |= {"seed": 0, "has_secret_seeds": True}
             if fields.get("comparison") is not None:
                 fields["comparison"] = ComparisonTerms(**fields["comparison"])
-            return cls(**fields | {"noise": fields.get("noise") and NoiseTerms.of(fields["noise"])})
+            fields["noise"] = fields.get("noise") and NoiseTerms.of(fields["noise"])
+            return cls(**fields)
         except (TypeError, RecursionError) as error:
             raise ValueError(f"invalid job terms ({error})") from None
 
@@ -457,7 +458,8 @@ class PrivacyFile:
             fields = dict(json.loads(text))
             for name in ("trials", "best_trials"):
                 fields[name] = tuple(BaselineMetrics(**trial) for trial in fields.get(name, ()))
-            return cls(**fields | {"terms": JobTerms.from_text(json.dumps(fields.get("terms")))})
+            fields["terms"] = JobTerms.from_text(json.dumps(fields.get("terms")))
+            return cls(**fields)
         except TypeError as error:
             raise ValueError(f"invalid privacy file ({error})") from None
 

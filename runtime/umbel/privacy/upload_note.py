@@ -29,7 +29,7 @@ class UploadNote:
             return int(round_) if job_uid == self._job_uid else 0
         except FileNotFoundError:
             return 0
-        except (OSError, ValueError):  # it could be any round
+        except OSError, ValueError:  # it could be any round
             return math.inf
 
     def see_round(self, round_: int) -> None:

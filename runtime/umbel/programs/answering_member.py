@@ -37,7 +37,7 @@ def agreed_context(approved: PrivacyFile, welcome: pb.Welcome, silo: str = "") -
     try:
         analysis = json.loads(served.analysis_json)
         config = dict(json.loads(welcome.config_json))
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         raise RefusedError("the server's Welcome cannot be read; use the same version of Umbel") from None
     masked = bool(terms.secure_aggregation)
     agrees = {

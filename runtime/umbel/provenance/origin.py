@@ -113,5 +113,5 @@ def parse_origin(text: str | bytes) -> Origin | None:
     try:
         stored: Mapping[str, Any] = json.loads(text)
         return Origin(**{known.name: stored[known.name] for known in fields(Origin) if known.name in stored})
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return None

@@ -48,7 +48,7 @@ def parse_history(lines: Iterable[str], round: int, results: Sequence[Attempt] =
         try:
             stored = add_results(json.loads(line), results)
             key = (int(stored["round"]), int(stored["attempt"]))
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             continue
         names = (
             (*_COUNTS, *_METRICS, "evaluation", "noise", "restoredRound", "keptMetrics")

@@ -52,7 +52,7 @@ def parse_record(content: bytes) -> Record | None:
         names = record["tensors"]["names"]
         texts = [record["tensors"]["digest"], record["manifest"]["metadata"]["name"], *names]
         has_numbers = isinstance(record["format"], int) and isinstance(record["round"], int)
-    except (ValueError, KeyError, TypeError, RecursionError):
+    except ValueError, KeyError, TypeError, RecursionError:
         return None
     has_names = isinstance(names, list) and bool(names)
     return record if has_numbers and has_names and all(isinstance(text, str) for text in texts) else None

@@ -6,11 +6,8 @@ import html
 import math
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import TypeVar
 
 from umbel.report.units import TIMES, in_seconds
-
-Point = TypeVar("Point")
 
 WIDTH = 560
 HEIGHT = 220
@@ -126,7 +123,7 @@ def grouping_note(count: int) -> str:
     return "Each bar is one round." if size == 1 else f"Each bar is the mean of {size} rounds."
 
 
-def thin(points: Sequence[Point]) -> Sequence[Point]:
+def thin[Point](points: Sequence[Point]) -> Sequence[Point]:
     """Returns about MOST_POINTS of the points at most, with the first and the last one."""
     step = max(1, math.ceil(len(points) / MOST_POINTS))
     kept = list(points[::step])

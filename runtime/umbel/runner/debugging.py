@@ -44,7 +44,7 @@ def terminal_kept() -> Iterator[None]:
     """Restores the terminal's settings at the end: a debugger that is killed at its prompt leaves it without echo."""
     try:
         settings = termios.tcgetattr(sys.stdin.fileno())
-    except (AttributeError, OSError, ValueError, termios.error):  # closed, or no terminal
+    except AttributeError, OSError, ValueError, termios.error:  # closed, or no terminal
         yield
         return
     try:

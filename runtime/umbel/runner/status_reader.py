@@ -35,7 +35,7 @@ def read_stored(path: Path) -> Status | None:
     """Returns the status that a server has stored at its exit, or None if there is none."""
     try:
         return parse_status(json.loads(path.read_bytes()))
-    except (OSError, ValueError, MalformedStatus):
+    except OSError, ValueError, MalformedStatus:
         return None
 
 
@@ -43,7 +43,7 @@ def read_endpoints(path: Path) -> Endpoints | None:
     """Returns None if no server has written the file yet."""
     try:
         data = json.loads(path.read_text("utf-8"))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return Endpoints(str(data["federation"]), str(data["admin"]), int(data["pid"]))
 
@@ -65,7 +65,7 @@ class StatusReader:
         try:
             async with self._session.get(f"{admin}/status", server_hostname=self._server_name) as response:
                 return parse_status(await response.json()) if response.status == 200 else None
-        except (TimeoutError, aiohttp.ClientError, OSError, ValueError):
+        except TimeoutError, aiohttp.ClientError, OSError, ValueError:
             return None
 
     async def close(self) -> None:

@@ -11,7 +11,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Sized
 from numbers import Integral
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from umbel.script.epoch_batches import EpochBatches
 
@@ -21,7 +21,6 @@ if TYPE_CHECKING:
 
 __all__ = ["attach", "data", "exchange", "report", "role", "rounds", "steps"]
 
-_Item = TypeVar("_Item")
 
 # The process that a silo starts for the script sets these; see `umbel.client.scripts`. Outside a job, there is no run.
 _run: EndingRun | None = None
@@ -64,8 +63,8 @@ def role() -> str:
     return _role
 
 
-def rounds(
-    items: Iterable[_Item],
+def rounds[Item](
+    items: Iterable[Item],
     model: Any,
     *,
     examples: int,
@@ -73,7 +72,7 @@ def rounds(
     every: int = 1,
     closing: bool = False,
     send_frozen: bool = True,
-) -> Iterator[_Item]:
+) -> Iterator[Item]:
     """Yields the script's epochs, and makes rounds of them. The job ends when the scripts of its silos do.
 
     Args:
@@ -123,15 +122,15 @@ def rounds(
     return _run.rounds(items, model, examples, keep, every)
 
 
-def attach(
-    trainer: _Item,
+def attach[Item](
+    trainer: Item,
     *,
     examples: int | None = None,
     held_out: int | None = None,
     steps: int | None = None,
     keep: Sequence[Any] = (),
     send_frozen: bool = True,
-) -> _Item:
+) -> Item:
     """Federates the trainer's one call of ``fit`` or ``train``, and returns the trainer. Each epoch is a round.
 
     The weights are exchanged before the validation. Its metrics are reported if the job has their names, after
@@ -176,7 +175,7 @@ def _check_send_frozen(function: str, value: object) -> None:
         raise ValueError(f"umbel.script.{function}: send_frozen is {value!r}; it must be True or False")
 
 
-def steps(loader: Iterable[_Item]) -> Iterable[_Item]:
+def steps[Item](loader: Iterable[Item]) -> Iterable[Item]:
     """Returns the batches of an epoch, which end early if the round closes before this silo is done.
 
     Without it, a silo that is too slow for a round's deadline sends nothing.

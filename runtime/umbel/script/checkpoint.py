@@ -131,7 +131,7 @@ class KeptObjects:
         """Returns what the script has reported for the global model with this digest, also before a restart."""
         try:
             validated: Validated = pickle.loads(self._validations[digest])  # noqa: S301
-        except (KeyError, AttributeError, ImportError, TypeError):  # another release may have other classes
+        except KeyError, AttributeError, ImportError, TypeError:  # another release may have other classes
             return None
         return validated
 

@@ -6,7 +6,7 @@ import os
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 
@@ -26,8 +26,6 @@ from umbel.script.messages import (
 )
 from umbel.script.privacy import ScriptPrivacy
 from umbel.sdk.reported_metrics import Remark
-
-T = TypeVar("T")
 
 OWN_RANKS = (
     "the script has started other ranks, which would not get the global weights; let the silo start them, as torchrun "
@@ -93,7 +91,7 @@ class ClientLink:
         if which == MODEL:
             yield from self.shared.items()
 
-    def gather(self, value: T) -> list[T]:
+    def gather[T](self, value: T) -> list[T]:
         """Returns the ``value`` of each rank, once all have called it."""
         return [value]
 
@@ -119,7 +117,7 @@ class ClientLink:
         try:
             while isinstance(message := self._connection.receive(), str) and message == STOP:
                 self._stopped = True
-        except (EOFError, OSError):  # the client is gone, and the script must not catch that and go on
+        except EOFError, OSError:  # the client is gone, and the script must not catch that and go on
             os._exit(1)
         return message
 

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
-class EpochBatches(Iterator[T]):
+class EpochBatches[T](Iterator[T]):
     """An iterator over one epoch, with the length and the attributes of its loader, as outside a job."""
 
     def __init__(self, batches: Iterator[T], loader: Any) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from umbel.common.contracts import failure_codes
 from umbel.script.loop_run import LoopRun, weights_of
@@ -17,15 +17,13 @@ from umbel.script.run import Epoch
 from umbel.sdk.api import WrongResult
 from umbel.sdk.loaders import length_of
 
-T = TypeVar("T")
-
 
 class EvaluatingRun(LoopRun):
     """The `LoopRun` of a silo with the role Evaluate."""
 
     is_test_silo = True
 
-    def rounds(self, items: Iterable[T], model: Any, examples: int, keep: Sequence[Any], every: int) -> Iterator[T]:
+    def rounds[T](self, items: Iterable[T], model: Any, examples: int, keep: Sequence[Any], every: int) -> Iterator[T]:
         if self.started:
             raise WrongResult(failure_codes.SECOND_LOOP)
         self._start(weights_of(model, send_frozen=self.send_frozen), examples)
@@ -55,7 +53,7 @@ class EvaluatingRun(LoopRun):
         if self._epoch is not Epoch.REPORTED:
             self._answer_evaluations(Nothing())
 
-    def steps(self, loader: Iterable[T]) -> Iterator[T]:
+    def steps[T](self, loader: Iterable[T]) -> Iterator[T]:
         self._require_loop("steps")
         return iter(())
 

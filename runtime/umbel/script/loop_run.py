@@ -20,7 +20,7 @@ import math
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMapping, Sequence
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from umbel.common.contracts import failure_codes
 from umbel.privacy import opacus
@@ -33,8 +33,6 @@ from umbel.script.run import Epoch, ScriptRound, Stage, Work
 from umbel.script.weights import TreeWeights, Weights
 from umbel.sdk.api import WrongResult
 from umbel.sdk.loaders import length_of
-
-T = TypeVar("T")
 
 SECOND_EXCHANGE = (
     "`exchange` is called twice for one item of `rounds`; call it once, and if the second call follows a `break`, "
@@ -65,7 +63,7 @@ class LoopRun(EndingRun):
         self._top_checkpoint: Path | None = None  # a checkpoint from which the next round can begin
         self._body_has_ended = False  # the body of the script's loop has run to its end for the current item
 
-    def rounds(self, items: Iterable[T], model: Any, examples: int, keep: Sequence[Any], every: int) -> Iterator[T]:
+    def rounds[T](self, items: Iterable[T], model: Any, examples: int, keep: Sequence[Any], every: int) -> Iterator[T]:
         if self.started:
             raise WrongResult(failure_codes.SECOND_LOOP)
         weights = weights_of(model, send_frozen=self.send_frozen)
@@ -82,7 +80,7 @@ class LoopRun(EndingRun):
             if not self._closed_before_restart:
                 yield from self._run_items(numbered, every)
 
-    def _run_items(self, numbered: Iterator[tuple[int, T]], every: int) -> Iterator[T]:
+    def _run_items[T](self, numbered: Iterator[tuple[int, T]], every: int) -> Iterator[T]:
         """Yields the items, and begins a round whenever none is open. The script's loop body runs at the ``yield``."""
         for index, item in numbered:
             if self._round is None:
@@ -113,7 +111,7 @@ class LoopRun(EndingRun):
         if self._round:
             self._end_round(self._round, {})
 
-    def steps(self, loader: Iterable[T]) -> Iterator[T]:
+    def steps[T](self, loader: Iterable[T]) -> Iterator[T]:
         self._require_loop("steps")
         current = self._round
         if current is None:
@@ -199,7 +197,7 @@ class LoopRun(EndingRun):
                 self._kept.saver(position, self._client, folder, may_link=True)()
                 self._top_checkpoint = folder
 
-    def _resume(self, saved: Checkpoint, numbered: Iterator[tuple[int, T]]) -> None:
+    def _resume[T](self, saved: Checkpoint, numbered: Iterator[tuple[int, T]]) -> None:
         """Skips the items before the checkpoint. Restores it now, or once the script has reached its position."""
         checkpoint = saved.folder
         position = self._kept.restore_containers(checkpoint, self._client)

@@ -11,7 +11,7 @@ import os
 import re
 from collections.abc import Callable, Iterable, Mapping
 from enum import Enum
-from typing import Any, TypeVar
+from typing import Any
 
 import torch
 import torch.distributed as dist
@@ -22,8 +22,6 @@ from umbel.script.connection import ScriptConnection
 from umbel.script.errors import ScriptError
 from umbel.script.messages import Answer, LoopReached, Nothing, RankPlace, Trained, Validated
 from umbel.sdk.device import visible_gpus
-
-T = TypeVar("T")
 
 
 class RankCall(Enum):
@@ -120,7 +118,7 @@ class RankLink(ClientLink):
         is_unused = self.rank > 0 and isinstance(answer, Trained) and not self.task.watched
         super().answer(answer, () if is_unused else tensors, save)
 
-    def gather(self, value: T) -> list[T]:
+    def gather[T](self, value: T) -> list[T]:
         self._all_gather(RankCall.GATHER, [])  # a rank in another call gives an error here, and no deadlock below
         values = [value] * self.ranks
         if dist.is_initialized():

@@ -6,7 +6,7 @@ The script measures its own models before its silo joins the job, and then waits
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from umbel.script.errors import ScriptError
 from umbel.script.evaluating_run import EvaluatingRun
@@ -14,8 +14,6 @@ from umbel.script.messages import Validated
 from umbel.script.reported_values import convert_to_floats
 from umbel.script.weights import TreeWeights
 from umbel.tensors.placeholder import make_placeholder
-
-T = TypeVar("T")
 
 
 class ReportOnlyRun(EvaluatingRun):
@@ -31,5 +29,5 @@ class ReportOnlyRun(EvaluatingRun):
             self._client.answer(validated)
         return self._get_published(metrics)
 
-    def rounds(self, items: Iterable[T], model: Any, examples: int, keep: Sequence[Any], every: int) -> Iterator[T]:
+    def rounds[T](self, items: Iterable[T], model: Any, examples: int, keep: Sequence[Any], every: int) -> Iterator[T]:
         raise ScriptError("`report` was called before the loop over `rounds`; move it inside")

@@ -28,7 +28,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from umbel.common.contracts import failure_codes
 from umbel.common.contracts.job_code import list_imported_files
@@ -43,8 +43,6 @@ from umbel.script.reported_values import ReportedValues, convert_to_floats
 from umbel.script.weights import Weights
 from umbel.sdk.api import WrongResult
 from umbel.sdk.seeding import mix_secret
-
-T = TypeVar("T")
 
 LOW_CAP = "the script needs {0} rounds unless it stops early, but spec.rounds.total is {1}; raise or remove it"
 NOTICES = {
@@ -157,10 +155,12 @@ class ScriptRun(ABC):
         self._optimizer_hooks = contextlib.ExitStack()
 
     @abstractmethod
-    def rounds(self, items: Iterable[T], model: Any, examples: int, keep: Sequence[Any], every: int) -> Iterator[T]: ...
+    def rounds[T](
+        self, items: Iterable[T], model: Any, examples: int, keep: Sequence[Any], every: int
+    ) -> Iterator[T]: ...
 
     @abstractmethod
-    def steps(self, loader: Iterable[T]) -> Iterator[T]: ...
+    def steps[T](self, loader: Iterable[T]) -> Iterator[T]: ...
 
     @abstractmethod
     def exchange(self, metrics: Mapping[str, Any]) -> bool: ...

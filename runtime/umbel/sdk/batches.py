@@ -5,11 +5,11 @@ from __future__ import annotations
 import copyreg
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, Generic
+from typing import Any
 
 from umbel.sdk.loaders import BatchWindow, is_whole, length_of
 from umbel.sdk.loops import Site, current_site
-from umbel.sdk.step_counter import Batch, StepCounter
+from umbel.sdk.step_counter import StepCounter
 
 PREPARING = ("trl.", "transformers.", "datasets.")  # these look at rows before their trainer begins
 NOT_READ = (
@@ -18,7 +18,7 @@ NOT_READ = (
 )
 
 
-def epochs_of(
+def epochs_of[Batch](
     passes: Sequence[Iterable[Batch]], counter: StepCounter, *, endless: bool = False
 ) -> Iterator[Batches[Batch]]:
     """Yields a counting loader for each epoch, until the training has to stop. All are planned at once."""
@@ -26,7 +26,7 @@ def epochs_of(
     return _epochs(passes, counter, endless)
 
 
-def _epochs(passes: Sequence[Iterable[Batch]], counter: StepCounter, endless: bool) -> Iterator[Batches[Batch]]:
+def _epochs[Batch](passes: Sequence[Iterable[Batch]], counter: StepCounter, endless: bool) -> Iterator[Batches[Batch]]:
     reads = 1
     for number, loader in enumerate(passes):
         if counter.stop_here():
@@ -42,7 +42,7 @@ def _epochs(passes: Sequence[Iterable[Batch]], counter: StepCounter, endless: bo
         reads = batches.finish_epoch()
 
 
-class Batches(Generic[Batch]):
+class Batches[Batch]:
     """One epoch of a loader, which counts steps and ends early when the round is about to close.
 
     In all other respects it behaves like the loader, even for a library that checks the loader's type.
@@ -174,7 +174,7 @@ class Batches(Generic[Batch]):
         return length_of(self._source) != 0
 
 
-class BatchIterator(Batches[Batch]):
+class BatchIterator[Batch](Batches[Batch]):
     """The `Batches` of an endless iterator. Each loop and each `next` goes on where the last one has stopped."""
 
     def __iter__(self) -> Iterator[Batch]:

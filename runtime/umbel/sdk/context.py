@@ -8,7 +8,7 @@ from copy import copy, deepcopy
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 
@@ -21,8 +21,6 @@ from umbel.sdk.loaders import passes_of
 from umbel.sdk.seeding import seed_globals, sequence
 from umbel.sdk.step_counter import StepCounter
 from umbel.sdk.transforms import seed_transforms
-
-Batch = TypeVar("Batch")
 
 SCALARS = frozenset({int, float, str, bool, type(None)})  # most settings are some, and need no closer look
 
@@ -152,7 +150,7 @@ class Context:
         """True if the round is about to close or goes on without this silo. Return the current result then."""
         return self._current_call.counter.stop_here()
 
-    def steps(self, loader: Iterable[Batch], epochs: float = 1, *, steps: int | None = None) -> Iterator[Batch]:
+    def steps[Batch](self, loader: Iterable[Batch], epochs: float = 1, *, steps: int | None = None) -> Iterator[Batch]:
         """Yields the batches of one round, and counts each as a step. It ends early if the round is about to close.
 
         The planned number of steps is ``steps``, or else epochs × len(loader). It is unknown for a loader without a
@@ -165,7 +163,7 @@ class Context:
         """
         return self._current_call.counter.steps(passes_of(seed_loader(self, loader), epochs, steps, self.round))
 
-    def epochs(
+    def epochs[Batch](
         self, loader: Iterable[Batch], epochs: float = 1, *, steps: int | None = None
     ) -> Iterator[Batches[Batch]]:
         """Like `steps`, but yields one loader for each epoch. Use it with a function that trains for one epoch.

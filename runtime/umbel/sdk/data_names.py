@@ -172,7 +172,7 @@ def names_of_file(metadata: Mapping[str, str]) -> DataNames:
     def value(kind: str) -> Any:
         try:
             return json.loads(metadata.get(kind, "null"))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return None
 
     def read(kind: str) -> tuple[str, ...]:

@@ -33,7 +33,7 @@ def length_of(loader: Iterable[Any]) -> int | None:
         return 1
     try:
         return len(loader)  # type: ignore[arg-type]
-    except (TypeError, NotImplementedError):
+    except TypeError, NotImplementedError:
         return None
 
 

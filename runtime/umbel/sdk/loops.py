@@ -11,7 +11,6 @@ import ast
 import linecache
 import os
 import sys
-import threading
 from enum import IntEnum
 from functools import lru_cache
 from types import CodeType, FrameType
@@ -30,7 +29,6 @@ PASSING = {
     *("ctx_factory", "autocast_instance"),
 }
 FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Lambda)
-PARSING = threading.Lock()  # `ast.parse` of Python 3.11 is not thread-safe
 
 Site = tuple[tuple[str, CodeType, int], ...]  # file, function and line of each of the user's calls, the innermost first
 
@@ -72,8 +70,7 @@ def _loop(file: str, code: CodeType, line: int, read: frozenset[str]) -> Loop:
     """
     linecache.checkcache(file)
     try:
-        with PARSING:
-            tree = ast.parse("".join(linecache.getlines(file)))
+        tree = ast.parse("".join(linecache.getlines(file)))
     except SyntaxError:
         return Loop.LIMITED
     functions = [node for node in ast.walk(tree) if isinstance(node, FUNCTIONS) and _spans(node, line)]

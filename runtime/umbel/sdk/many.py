@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Protocol, TypeVar, runtime_checkable
+from typing import Any, Protocol, runtime_checkable
 
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
@@ -18,8 +18,6 @@ from umbel.sdk.context import take_settings
 from umbel.sdk.data_names import NO_NAMES, DataNames
 from umbel.sdk.gradient_additions import GradientAdditions
 from umbel.tensors.layout import Array
-
-Batch = TypeVar("Batch")
 
 
 @dataclass(frozen=True)
@@ -89,7 +87,7 @@ class Cohort:
     def __len__(self) -> int:
         return len(self.silos)
 
-    def steps(
+    def steps[Batch](
         self, batches: Sequence[Batch], epochs: int = 1, present: ArrayLike | None = None
     ) -> Iterator[tuple[Batch, NDArray[np.float32]]]:
         """Yields the batches of one round, each with an array that has a 1 or a 0 for every client. Call it once a

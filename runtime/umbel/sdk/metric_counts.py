@@ -91,7 +91,7 @@ def as_numbers(name: str, values: Any) -> Array:
     try:
         array = as_array(values)
         return array.astype(np.float64) if array.dtype.kind in "OSU" else array
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise input_error(name, "pass numbers, and encode classes as integers starting at 0") from None
 
 

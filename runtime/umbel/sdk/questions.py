@@ -10,14 +10,12 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from numpy.typing import NDArray
 
 from umbel.errors import UmbelError
 from umbel.sdk.context import Dataset
-
-Method = TypeVar("Method", bound=Callable[..., Any])
 
 MARK = "__umbel_question__"
 QUESTION_NAME = re.compile(r"[A-Za-z][A-Za-z0-9_]{0,62}")
@@ -28,7 +26,7 @@ TAKEN = (RESULT_FILE, "job.yaml", "run.json", "report.html", "server.log", "simu
 MAX_DETAIL = 300  # characters
 
 
-def question(method: Method) -> Method:
+def question[Method: Callable[..., Any]](method: Method) -> Method:
     """Marks a method as a question that the job's program may ask. No other method can be asked.
 
     A question returns numbers and arrays by name, with the same names, shapes and types in every silo. Booleans and

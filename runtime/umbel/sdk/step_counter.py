@@ -9,15 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 from umbel.sdk.call_report import CallReport
 from umbel.sdk.errors import ReturnError
 from umbel.sdk.loaders import BatchWindow, length_of
 from umbel.sdk.loops import Loop, Site, current_site, loop_at
 from umbel.sdk.reported_metrics import Remark
-
-Batch = TypeVar("Batch", covariant=True)
 
 # After so many passes without a batch, a loop is taken to be endless. The first applies to a `while` loop whose work an
 # adapter can still send. Any other loop gets every chance to end by itself.
@@ -152,7 +150,7 @@ class StepCounter:
         self.cut |= stops
         return stops
 
-    def counted(self, batches: Iterable[Batch], begun: bool) -> Iterator[Batch]:
+    def counted[Batch](self, batches: Iterable[Batch], begun: bool) -> Iterator[Batch]:
         """Yields the batches and counts each as a step. Ends early once the training has to stop.
 
         Once some steps are finished, a pass that has begun to read gets at least one batch. Scripts rely on that, for
@@ -179,13 +177,13 @@ class StepCounter:
             if self.after_step is not None:
                 self.after_step()
 
-    def steps(self, passes: Sequence[Iterable[Batch]]) -> Iterator[Batch]:
+    def steps[Batch](self, passes: Sequence[Iterable[Batch]]) -> Iterator[Batch]:
         """Yields the batches of all passes, which are planned at once."""
         self.doubtful |= not self.stopped and self.done > self.before_epoch and self.done != self.planned
         self.plan_passes(passes)
         return self._steps(passes)
 
-    def _steps(self, passes: Sequence[Iterable[Batch]]) -> Iterator[Batch]:
+    def _steps[Batch](self, passes: Sequence[Iterable[Batch]]) -> Iterator[Batch]:
         for loader in passes:
             if self.stop_here():
                 self.cut_here(empty=True)

@@ -27,7 +27,7 @@ class Objection(UmbelError):
 def verify(key: Any, signature: bytes, statement: bytes) -> bool:
     try:
         key.verify(signature, statement, ECDSA)
-    except (InvalidSignature, TypeError, AttributeError):  # the last two for a key of another kind
+    except InvalidSignature, TypeError, AttributeError:  # the last two for a key of another kind
         return False
     return True
 
@@ -75,7 +75,7 @@ class Identity:
         try:
             certificate = x509.load_der_x509_certificate(signed_keys.certificate)
             key = certificate.public_key()
-        except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
+        except ValueError, UnsupportedAlgorithm, x509.InvalidVersion:
             raise Objection(f"the certificate of {peer} cannot be read") from None
         pins = self.approved.peers
         digest = self.approved.terms.digest
@@ -101,5 +101,5 @@ class Identity:
 def _read_uris(certificate: x509.Certificate) -> list[str]:
     try:
         return pki.names_in(certificate.public_bytes(serialization.Encoding.PEM), x509.UniformResourceIdentifier)
-    except (ValueError, x509.DuplicateExtension):
+    except ValueError, x509.DuplicateExtension:
         return []

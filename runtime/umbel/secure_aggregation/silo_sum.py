@@ -140,7 +140,7 @@ class SiloSum:
             self.keys[silo] = pb.SiloKeys.FromString(signed_keys.keys)
             their_seal_key = X25519PublicKey.from_public_bytes(self.keys[silo].seal_key)
             self._seal_secrets[silo] = self._seal_key.exchange(their_seal_key)
-        except (DecodeError, ValueError):
+        except DecodeError, ValueError:
             raise Objection(f"the keys of {silo} are invalid") from None
         self._require(self.keys[silo].carries, f"{silo} masks without carries, so the masks would not cancel")
 
@@ -167,7 +167,7 @@ class SiloSum:
                 self._shares[peer] = cipher.decrypt(NONCE, ciphertext, self.census.get(peer))
                 peer_key = self.keys[peer].mask_key
                 all_masks.append(masks.derive_pair_mask(self._silo, self._mask_key, peer, peer_key, self._roll))
-            except (InvalidTag, ValueError):
+            except InvalidTag, ValueError:
                 raise Objection(f"the shares of {peer} are not for this list of keys") from None
         self._masks = all_masks
 

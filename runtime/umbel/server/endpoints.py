@@ -184,7 +184,7 @@ def _routes(control: OperatorControl) -> list[web.RouteDef]:
 async def _json(request: web.Request) -> Any:
     try:
         return json.loads(await request.read())
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise web.HTTPBadRequest(text="not JSON\n") from None
 
 

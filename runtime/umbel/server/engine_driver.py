@@ -7,7 +7,6 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import replace
-from typing import TypeVar
 
 from umbel.common.contracts import job_states
 from umbel.core.coordinator import Coordinator
@@ -32,8 +31,6 @@ from umbel.server.telemetry.silo_table import EVALUATION, TRAINING
 from umbel.server.uploads.incoming import Uploads
 from umbel.server.worker_thread import SMALL_BYTES, WorkerThread, to_the_end
 from umbel.wire import umbel_pb2 as pb
-
-T = TypeVar("T")
 
 
 class EngineDriver:
@@ -300,7 +297,7 @@ class EngineDriver:
         else:
             self._submitted = self._worker.submit(work)
 
-    async def compute(self, work: Callable[[], T]) -> T:
+    async def compute[T](self, work: Callable[[], T]) -> T:
         return await self._worker.run(work)
 
     def finish(self, end: do.Finish) -> None:

@@ -76,7 +76,7 @@ class ModelRecords:
         self.save()
         try:
             tensors = await asyncio.to_thread(describe_stored_tensors, model)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             self._log("record_failed", reason="the final model cannot be read")
             return
         self._origin = replace(self._origin, tensors=tensors)

@@ -83,5 +83,5 @@ class Ports:
 def _expiry(options: Options) -> float | None:
     try:
         return pki.expires_at(options.credentials.certificate)
-    except (OSError, ValueError):  # the certificate is being renewed
+    except OSError, ValueError:  # the certificate is being renewed
         return None

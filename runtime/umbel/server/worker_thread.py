@@ -5,11 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
-from typing import TypeVar
 
 SMALL_BYTES = 256 * 1024  # checking or adding this much is faster than handing it to another thread
-
-T = TypeVar("T")
 
 
 class WorkerThread:
@@ -21,10 +18,10 @@ class WorkerThread:
     def __init__(self) -> None:
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="aggregation")
 
-    def submit(self, work: Callable[..., T], *arguments: object) -> Future[T]:
+    def submit[T](self, work: Callable[..., T], *arguments: object) -> Future[T]:
         return self._thread.submit(work, *arguments)
 
-    async def run(self, work: Callable[..., T], *arguments: object) -> T:
+    async def run[T](self, work: Callable[..., T], *arguments: object) -> T:
         """Returns what ``work`` returns, once its turn has come."""
         return await asyncio.get_running_loop().run_in_executor(self._thread, work, *arguments)
 
@@ -32,7 +29,7 @@ class WorkerThread:
         self._thread.shutdown()
 
 
-async def to_the_end(work: asyncio.Future[T]) -> T:
+async def to_the_end[T](work: asyncio.Future[T]) -> T:
     """Returns the result of work that writes to an upload's buffer. If the caller is cancelled, the work still ends
     first, because another upload gets the buffer then."""
     cancelled = False

@@ -6,12 +6,9 @@ import copy
 import copyreg
 from collections.abc import Callable
 from functools import partial
-from typing import TypeVar
 from weakref import WeakKeyDictionary
 
 from umbel.sdk.api import Client
-
-App = TypeVar("App", bound=Client)
 
 UNCHANGING = frozenset({int, float, str, bytes, bool, type(None)})
 OF_COPIES = ("__reduce_ex__", "__reduce__", "__getstate__", "__new__")  # that a class may have changed
@@ -21,18 +18,18 @@ ONLY_FOR_COPIES = ("__copy__", "__deepcopy__", "__setstate__", "__getnewargs__",
 _plain: WeakKeyDictionary[type, bool] = WeakKeyDictionary()
 
 
-def copier(app: App) -> Callable[[], App]:
+def copier[App: Client](app: App) -> Callable[[], App]:
     """Returns a function that makes deep copies. The client must not change afterwards."""
     return partial(_flat_copy if _is_flat(app) else _deep_copy, app)
 
 
-def _flat_copy(app: App) -> App:
+def _flat_copy[App: Client](app: App) -> App:
     copied = object.__new__(type(app))
     copied.__dict__.update(app.__dict__)
     return copied
 
 
-def _deep_copy(app: App) -> App:
+def _deep_copy[App: Client](app: App) -> App:
     """Returns a deep copy of the client, or a shallow copy if a part of it, such as a lock, cannot be copied."""
     try:
         return copy.deepcopy(app)

@@ -21,8 +21,8 @@ from umbel.status.decoder import names_method
 
 log = logging.getLogger("umbel.client")
 
-Results = Generator[tuple[TaskBatch, TrainedBatch], None, None]
-Answers = Generator[tuple[TaskBatch, list[Measurement | FailedCall]], None, None]
+Results = Generator[tuple[TaskBatch, TrainedBatch]]
+Answers = Generator[tuple[TaskBatch, list[Measurement | FailedCall]]]
 
 SCRIPT_ENDED = FailedCall(DONE)  # the result of a silo whose script has run to its end
 

@@ -96,7 +96,8 @@ class PendingTasks:
         if pending.visit.share > 0.0 and pending.visit.silo not in self._trained:
             self._train_ahead()
         del self._waiting[0]
-        return pending, *self._trained.pop(pending.visit.silo, (None, 0))
+        replies, row = self._trained.pop(pending.visit.silo, (None, 0))
+        return pending, replies, row
 
     def _train_ahead(self) -> None:
         groups: dict[tuple[int, int], tuple[SimulatedTask, list[Participation]]] = {}

@@ -17,7 +17,7 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 
@@ -46,8 +46,6 @@ from umbel.simulation.snapshot import Saver, Snapshot, named
 from umbel.simulation.virtual_network import ReceivedReplies, VirtualNetwork
 
 NONE = (0, 0)  # in place of round and attempt: no round is open
-
-T = TypeVar("T")
 
 
 class Simulator:
@@ -217,7 +215,7 @@ class Simulator:
             training_loss=loss,
         )
 
-    def _receive(self, works: Iterable[TaskBatch]) -> Generator[ReceivedReplies, None, None]:
+    def _receive(self, works: Iterable[TaskBatch]) -> Generator[ReceivedReplies]:
         with contextlib.closing(self.clients.train_each(works)) as results:
             for work, trained in results:
                 for remark in trained.remarks:
@@ -346,7 +344,7 @@ class Simulator:
     def submit(self, work: Callable[[], None]) -> None:
         work()
 
-    async def compute(self, work: Callable[[], T]) -> T:
+    async def compute[T](self, work: Callable[[], T]) -> T:
         return work()
 
     def finish(self, end: do.Finish) -> None:

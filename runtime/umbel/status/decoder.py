@@ -11,7 +11,7 @@ import re
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any
 
 from pydantic import TypeAdapter, ValidationError
 
@@ -23,8 +23,6 @@ from umbel.status import reasons, refusals, warnings
 from umbel.status import silos as silo_rows
 from umbel.status.invalid_values import KeyPath, locate, without
 from umbel.status.server import Json, ReleasedRound, ServerStatus
-
-Round = TypeVar("Round")
 
 # How releases up to 0.10 worded each warning. These words stay, also if the warning's text changes.
 _OLD_WORDS = {
@@ -63,13 +61,13 @@ def decode_status(data: object) -> ServerStatus[ReleasedRound]:
     return status
 
 
-def decode_status_with(data: object, parse_round: Callable[[Json], Round]) -> ServerStatus[Round]:
+def decode_status_with[Round](data: object, parse_round: Callable[[Json], Round]) -> ServerStatus[Round]:
     """Like `decode_status`, for a caller that needs the whole record of each round."""
     status = _decode(data, ServerStatus[Json])
     try:
         initial = status.initial and parse_round(status.initial)
         return replace(status, history=tuple(map(parse_round, status.history)), initial=initial)
-    except (KeyError, TypeError, ValueError, AttributeError, OverflowError):
+    except KeyError, TypeError, ValueError, AttributeError, OverflowError:
         raise MalformedStatus("history: has an invalid round") from None
 
 

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, fields, is_dataclass
 from datetime import datetime
 from functools import cache
-from typing import Annotated, Any, Generic, TypeVar
+from typing import Annotated, Any
 
 from pydantic import AfterValidator, BeforeValidator, ConfigDict, Field, FiniteFloat, SkipValidation
 from pydantic.alias_generators import to_camel
@@ -31,7 +31,6 @@ UnixTime = Annotated[float, Field(ge=0, lt=1e11)]
 Countdown = Annotated[float, Field(ge=0, allow_inf_nan=False), AfterValidator(lambda seconds: min(seconds, CENTURY))]
 Date = Annotated[str, AfterValidator(lambda text: datetime.fromisoformat(text) and text)]
 EMPTY_IS_NONE = BeforeValidator(lambda given: given or None)
-Round = TypeVar("Round", covariant=True)
 
 COMMITTED = "Committed"
 CENTURY = 100 * 365 * 86400.0  # a longer countdown might not give a date
@@ -165,7 +164,7 @@ class TrafficTotals(_Part):
 
 
 @dataclass(frozen=True, slots=True)
-class ServerStatus(_Part, Generic[Round]):
+class ServerStatus[Round](_Part):
     """What a job's server is doing. The reference of the server explains each field.
 
     ``Round`` is the form of a round's record: JSON in the server, `ReleasedRound` in the hub, and
@@ -244,7 +243,8 @@ _OPTIONAL = (
 
 def encode_status(status: ServerStatus[Json]) -> dict[str, Any]:
     """Returns the body of ``GET /status``."""
-    body = {"total": None, "secondsToDeadline": None, "secondsToEnd": None, "model": {}, "output": {}} | to_json(status)
+    body: dict[str, Any] = {"total": None, "secondsToDeadline": None, "secondsToEnd": None, "model": {}, "output": {}}
+    body |= to_json(status)
     return {key: value for key, value in body.items() if value or key not in _OPTIONAL}
 
 

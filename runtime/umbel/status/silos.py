@@ -145,7 +145,7 @@ def as_text(rows: Iterable[SiloRow]) -> str:
 def from_text(text: str | bytes) -> list[SiloRow]:
     try:
         return read_all(json.loads(text))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return []
 
 

@@ -76,7 +76,7 @@ def python_values(cells: pa.Array) -> list[Any]:
     """Is `to_pylist`, but a date or a timestamp beyond Python's years 1 to 9999 becomes text."""
     try:
         return list(cells.to_pylist())
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         if not (pa.types.is_timestamp(cells.type) or pa.types.is_date32(cells.type)):
             raise
         return [_python_time(cell) for cell in cells]
@@ -85,7 +85,7 @@ def python_values(cells: pa.Array) -> list[Any]:
 def _python_time(cell: pa.Scalar) -> Any:
     try:
         return cell.as_py()
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         if abs(cell.value) in (INFINITE_DAY, INFINITE_TICKS):
             return "infinity" if cell.value > 0 else "-infinity"
         if pa.types.is_date32(cell.type):

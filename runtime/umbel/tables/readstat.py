@@ -172,8 +172,8 @@ def _values(
     """Returns the cells of the columns in ``formats``, whose display formats tell which of them are dates."""
     dates = {option: [it for it in formats.values() if re.fullmatch(form, it)] for option, form in DATE_FORMATS.items()}
     in_seconds = [field for field, display in formats.items() if re.fullmatch(DTDATE, display)]
-    values: dict[str, Any]
-    values, _ = _read(path, kind, encoding=encoding, usecols=sorted(formats.keys() - in_seconds), **dates, **rows)
+    others = sorted(formats.keys() - in_seconds)
+    values: dict[str, Any] = _read(path, kind, encoding=encoding, usecols=others, **dates, **rows)[0]
     if in_seconds:
         stored, _ = _read(path, kind, encoding=encoding, usecols=in_seconds, disable_datetime_conversion=True, **rows)
         try:
@@ -214,7 +214,7 @@ def _read(path: Path, kind: str, *, encoding: str | None, **options: Any) -> Any
             if spelled == encoding:
                 raise
             return read(encoding=encoding)  # some of iconv's own names have underscores, such as ANSI_X3.4-1968
-    except (OSError, MemoryError, UnicodeError):
+    except OSError, MemoryError, UnicodeError:
         raise  # `reading` has a remedy for each of these
     except Exception as error:  # besides its own errors, the library fails on damaged files with Python's
         fault = f"this {FORMATS[kind]} file cannot be read ({error})"

@@ -6,7 +6,7 @@ import difflib
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Protocol
 
 import pyarrow as pa
 
@@ -16,7 +16,7 @@ from umbel.tables.settings import TableSettings
 
 BLOCK_ROWS = 1 << 15
 HEADER_ROWS = 100  # the header is looked for among the first rows
-Cells: TypeAlias = pa.Array | list[Any]  # a list holds a workbook's cells, whose types differ
+type Cells = pa.Array | list[Any]  # a list holds a workbook's cells, whose types differ
 
 
 @dataclass(frozen=True)

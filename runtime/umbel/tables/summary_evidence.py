@@ -94,8 +94,8 @@ class ColumnHistory:
         squares = self.squares + added * (numbers.var() + shift * shift * self.count / count)
         ranks = [(added - 1) * QUARTERS, (added + 1) * QUARTERS - 1]  # of QUARTILE.INC and QUARTILE.EXC
         quartiles = np.interp(ranks, np.arange(added, dtype=np.float64), numbers).tolist()
-        lowest = tuple(map(min, self.lowest, *quartiles))
-        highest = tuple(map(max, self.highest, *quartiles))
+        lowest = tuple(map(min, self.lowest, *quartiles, strict=True))
+        highest = tuple(map(max, self.highest, *quartiles, strict=True))
         low = min(self.low, numbers[0])
         high = max(self.high, numbers[-1])
         return ColumnHistory(

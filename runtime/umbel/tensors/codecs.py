@@ -329,7 +329,8 @@ def _decode_bfloat16(data: Flat, into: NDArray[Any]) -> float:
 
 def _decode_blocks(codec: str, data: Flat, into: NDArray[Any]) -> float:
     """Decodes a region: its whole blocks, many at a time, and then the last one, which has a size of its own."""
-    decode_copy = {TOPK: _decode_topk, INT4: int4.unpack}.get(codec, _decode_int8)
+    decoders: dict[str, Callable[[Flat, NDArray[Any], int], float]] = {TOPK: _decode_topk, INT4: int4.unpack}
+    decode_copy = decoders.get(codec, _decode_int8)
     last_size = _last_block_size(len(into))
     block_bytes = _block_bytes(codec, BLOCK)
     blocks = (len(into) - last_size) // BLOCK

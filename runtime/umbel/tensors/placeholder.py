@@ -34,5 +34,5 @@ def is_placeholder_file(path: Path) -> bool:
     try:
         with safe_open(str(path), framework="numpy") as file:
             return is_placeholder(file.keys())
-    except (OSError, SafetensorError):
+    except OSError, SafetensorError:
         return False

@@ -4,12 +4,9 @@ one `asyncio.Queue` would take 3 KiB."""
 from __future__ import annotations
 
 import asyncio
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 
-class Mailbox(Generic[T]):
+class Mailbox[T]:
     """A queue of messages with one reader."""
 
     __slots__ = ("_arrival", "_messages")

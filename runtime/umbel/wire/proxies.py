@@ -87,7 +87,7 @@ def _matches(host: str, port: int, entry: str) -> bool:
     entry = entry.strip("[]")
     try:
         return ip_address(host) in ip_network(entry, strict=False)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         domain = entry.removeprefix("*").lstrip(".")
         return host == domain or host.endswith(f".{domain}")
 

@@ -2,16 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TypeVar
-
-from google.protobuf.message import DecodeError
-
-from umbel.wire import umbel_pb2 as pb
-
-Received = TypeVar("Received", pb.ClientMessage, pb.GetModelRequest, pb.UpdateHeader, pb.Evaluation)
+from google.protobuf.message import DecodeError, Message
 
 
-def read(kind: type[Received], data: bytes) -> Received:
+def read[Received: Message](kind: type[Received], data: bytes) -> Received:
     """Returns the message. Bytes that are not a message give an empty one, which the service refuses: it is out of turn
     or belongs to no job."""
     try:

@@ -65,7 +65,7 @@ class Service(Protocol):
     """The server's functions, which every transport calls. ``silo`` is the name that the caller's certificate
     proves."""
 
-    def session(self, silo: str, inbound: AsyncIterator[pb.ClientMessage]) -> AsyncGenerator[pb.ServerMessage, None]:
+    def session(self, silo: str, inbound: AsyncIterator[pb.ClientMessage]) -> AsyncGenerator[pb.ServerMessage]:
         """Yields the messages to send. ``inbound`` ends when the client has disconnected."""
         ...
 

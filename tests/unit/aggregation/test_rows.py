@@ -42,7 +42,7 @@ def test_rows_give_the_same_sum_as_single_updates(tensors: list) -> None:
         else:
             for start in range(0, 40, split):
                 part = slice(start, start + split)
-                summed.fold_rows(updates[part], [*map(summed.admit, facts[part], rescales[part])])
+                summed.fold_rows(updates[part], [*map(summed.admit, facts[part], rescales[part], strict=True)])
         models.append(layout.empty())
         assert summed.finish(layout.empty(), models[-1]).members == 40
     assert models[0].any()

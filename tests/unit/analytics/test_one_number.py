@@ -193,14 +193,14 @@ def test_models_are_within_their_bounds(published_trial):
     table, _, paper = published_trial
     cox = CoxPHFitter().fit(table, "days", "died", strata="silo", formula="arm + age", fit_options={"precision": 1e-12})
     rows = paper.table("*-cox-model")
-    assert_ratios(rows, "hazard ratio", list(map(Estimate, cox.params_, cox.standard_errors_)))
+    assert_ratios(rows, "hazard ratio", list(map(Estimate, cox.params_, cox.standard_errors_, strict=True)))
     for row, exact in zip(rows, cox.hazard_ratios_, strict=True):
         written = numbers_in(row["hazard ratio (95% CI)"])[0]
         assert abs(exact / written - 1) <= paper.stated_error("*-cox-model", "a hazard ratio") / 100 < 0.05
 
     logistic = smf.logit("died ~ arm + sex", table).fit(disp=False)
     _, *rows = paper.table("*-logistic-regression")
-    assert_ratios(rows, "odds ratio", list(map(Estimate, logistic.params, logistic.bse))[1:])
+    assert_ratios(rows, "odds ratio", list(map(Estimate, logistic.params, logistic.bse, strict=True))[1:])
     assert decimals_in(*(row["odds ratio (95% CI)"] for row in rows)) == {2}
 
     linear = smf.ols("marker ~ arm + age", table).fit()
@@ -237,11 +237,13 @@ def test_bmt(tmp_path):
 
     _, nine_events, *relapse = paper.table("3-1-*")
     assert {nine_events[column] for column in ("coefficient", "SE", "odds ratio (95% CI)", "p")} == {"*"}
-    assert_ratios(relapse, "odds ratio", list(map(Estimate, [-0.4592, 0.01931, 1.595], [0.6098, 0.02208, 0.5222])))
+    assert_ratios(
+        relapse, "odds ratio", list(map(Estimate, [-0.4592, 0.01931, 1.595], [0.6098, 0.02208, 0.5222], strict=True))
+    )
 
     coefficients = [-0.8462, -0.1505, 0.9250, 0.01999, -0.3139]
     errors = [0.3499, 0.3446, 0.2764, 0.01381, 0.2420]
-    assert_ratios(paper.table("*-cox-model"), "hazard ratio", list(map(Estimate, coefficients, errors)))
+    assert_ratios(paper.table("*-cox-model"), "hazard ratio", list(map(Estimate, coefficients, errors, strict=True)))
     [joint] = paper.table("2-*-joint-wald-tests")
     assert_within_bound(joint, "p", 0.01232)
     assert float(joint["chi-squared at least"]) <= stats.chi2.isf(0.01232, 2)
@@ -272,7 +274,7 @@ def test_respiratory(tmp_path):
     for visit in 2, 3:  # R: p = 0.0008 and 0.004
         steps.append({"describe": {"by": "treat", "where": f"visit == {visit}", "columns": described, "tests": True}})
     paper = Paper(rounded(tmp_path, table, columns, *steps, person="id", min_cohort=2, by_silo=True), tmp_path)
-    expected = list(map(Estimate, [1.2829, 1.9967, -0.2713, -0.01371], [0.3540, 0.3303, 0.4265, 0.01346]))
+    expected = list(map(Estimate, [1.2829, 1.9967, -0.2713, -0.01371], [0.3540, 0.3303, 0.4265, 0.01346], strict=True))
     assert_ratios(paper.table("1-1-*")[1:], "odds ratio", expected)
     forests = [path.stem for path in paper.files if path.match("1-*-by-silo-*.svg")]
     assert forests == ["1-5-by-silo-age"], "the others have one point"

@@ -183,7 +183,7 @@ def test_the_bound_of_heterogeneity_holds():
         errors = random.uniform(0.2, 0.5, 3)
         estimates = random.normal(0, 0.5, 3)
         q = np.sum(((estimates - np.average(estimates, weights=errors**-2)) / errors) ** 2)
-        rows = list(map(rounded_estimate, estimates, errors, random.integers(11, 60, 3)))
+        rows = list(map(rounded_estimate, estimates, errors, random.integers(11, 60, 3), strict=True))
         found = heterogeneity(
             "abc", *(np.array([row[key] for row in rows]) for key in ("estimate", "standardError", "step"))
         )

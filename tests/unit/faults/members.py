@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import numpy as np
 from unit.faults.disk import Bytes
@@ -16,14 +16,13 @@ from umbel.rounds import events as ev
 from umbel.tensors.layout import Layout
 
 STEPS = 20  # planned per task
-A = TypeVar("A")
 
 
 class Network(Protocol):
     def later(self, seconds: float, what: Callable[[], object]) -> None:
         """Do something after ``seconds`` of virtual time."""
 
-    def reach(self, what: Callable[[SimulatedServer], A]) -> A | None:
+    def reach[A](self, what: Callable[[SimulatedServer], A]) -> A | None:
         """Talk to the server; None if it is down, or goes down before it has answered."""
 
     def next_session(self) -> int: ...

@@ -11,7 +11,6 @@ import heapq
 import random
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TypeVar
 
 from unit.faults.disk import Disk
 from unit.faults.faults import Faults
@@ -24,7 +23,6 @@ from umbel.job import FederatedJob
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 
-A = TypeVar("A")
 INTERRUPTION_SECONDS = 200.0  # between two chances of an interruption
 CRASHES = 25  # the limit, so that a job with many rounds still ends
 
@@ -76,7 +74,7 @@ class World:
         self._sessions += 1
         return self._sessions
 
-    def reach(self, what: Callable[[SimulatedServer], A]) -> A | None:
+    def reach[A](self, what: Callable[[SimulatedServer], A]) -> A | None:
         server = self._server
         if server is None:
             return None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection, Mapping
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from manifests import job_manifest, silo_entries
 
@@ -13,8 +13,6 @@ from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 from umbel.rounds.engine import Engine
 from umbel.rounds.members.membership import Membership
-
-A = TypeVar("A")
 
 
 class Steps(NamedTuple):
@@ -186,16 +184,16 @@ def make_full_update(silo: str, *, round: int) -> ev.UpdateArrived:
     )
 
 
-def of(actions: list[do.Action], kind: type[A]) -> list[A]:
+def of[A](actions: list[do.Action], kind: type[A]) -> list[A]:
     return [action for action in actions if isinstance(action, kind)]
 
 
-def only(actions: list[do.Action], kind: type[A]) -> A:
+def only[A](actions: list[do.Action], kind: type[A]) -> A:
     (found,) = of(actions, kind)
     return found
 
 
-def last(actions: list[do.Action], kind: type[A]) -> A:
+def last[A](actions: list[do.Action], kind: type[A]) -> A:
     return of(actions, kind)[-1]
 
 

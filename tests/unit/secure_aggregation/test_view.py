@@ -84,7 +84,10 @@ def test_updates(dtype: str, buffer: bool, exponents: tuple[int, int], seed: int
         query.up.pack({"first": np.zeros(3), "x": values.astype(dtype)}, update := query.up.empty())
         return UpdateWords(TERMS, query, pb.SumContext(cohort=cohort), silo, pb.UpdateHeader(), lambda: [update.data])
 
-    both = [list(map(words, cohort, it)) for it in with_equal_sums(list(cohort.values()), 1500, exponents, draw)]
+    both = [
+        list(map(words, cohort, it, strict=True))
+        for it in with_equal_sums(list(cohort.values()), 1500, exponents, draw)
+    ]
     check_views([[list(it.blocks()) for it in silos] for silos in both], both[0][0].long_numbers, draw)
 
 

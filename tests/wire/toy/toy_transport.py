@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing
-from typing import TypeVar
 from urllib.parse import urlsplit
 
 import numpy as np
@@ -19,8 +18,6 @@ from umbel.wire import frames
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.credentials import Credentials
 from umbel.wire.transport import Bytes, Limits, Refusal, Service, TransportError
-
-Message = TypeVar("Message", pb.GetModelRequest, pb.UpdateHeader, pb.Evaluation)
 
 RECORD: list[bytes] = []
 PLACES: dict[str, ToyListener] = {}
@@ -126,5 +123,5 @@ class ToyTransport:
         return ToyConnection(parts.username or "", listener.service)
 
 
-def _copied(message: Message) -> Message:
+def _copied[Message: (pb.GetModelRequest, pb.UpdateHeader, pb.Evaluation)](message: Message) -> Message:
     return type(message).FromString(cross(message.SerializeToString()))

@@ -84,7 +84,7 @@ class Container:
     def _has_own_root(self) -> bool:
         try:
             return not Path(f"/proc/{self._pid()}/root").samefile("/")
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return False
 
     def terminate(self) -> None:

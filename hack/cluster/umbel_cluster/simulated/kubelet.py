@@ -57,7 +57,7 @@ class Kubelet:
         while not done.wait(seconds):
             try:
                 step()
-            except (ClusterError, OSError):  # pods keep running while the API server is away
+            except ClusterError, OSError:  # pods keep running while the API server is away
                 with (self._machine.folder / "logs/kubelet.log").open("a") as log:
                     traceback.print_exc(file=log)
 

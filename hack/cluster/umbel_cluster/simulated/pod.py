@@ -166,7 +166,7 @@ class Pod:
             try:
                 connection.request("GET", probe["path"])
                 return connection.getresponse().status == 200
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 return False
 
     def _handle_exit(self, state: Object) -> None:

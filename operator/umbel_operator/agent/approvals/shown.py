@@ -51,6 +51,6 @@ class ShownRequests:
     def _fingerprints(self) -> Mapping[str, object]:
         try:
             stored = json.loads(self._path.read_text())
-        except (OSError, ValueError, RecursionError):
+        except OSError, ValueError, RecursionError:
             return {}
         return stored if isinstance(stored, dict) else {}

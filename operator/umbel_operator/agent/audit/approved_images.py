@@ -101,5 +101,5 @@ def read_image_answers(text: str) -> list[ImageAnswer]:
     """A text that cannot be read has no answers, so that no image counts as approved."""
     try:
         return [ImageAnswer(**fields) for fields in json.loads(text or "[]")]
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return []

@@ -84,7 +84,7 @@ def read(parts: Parts) -> Chain:
 def _parse_intact_entry(line: str) -> Entry | None:
     try:
         entry = dict(json.loads(line))
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         return None
     is_complete = entry.keys() >= {"audit", *LINKS} and isinstance(entry["number"], int)
     hashed_fields = {name: value for name, value in entry.items() if name != "hash"}

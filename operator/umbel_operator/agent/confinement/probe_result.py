@@ -36,7 +36,7 @@ class ProbeResult(BaseModel, frozen=True):
     def latest(cls, state_dir: Path, dataset: str) -> ProbeResult | None:
         try:
             return cls.model_validate_json(_file_of(state_dir, dataset).read_bytes())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
 
     @classmethod
@@ -121,7 +121,7 @@ def collect_from_slurm(folder: Path) -> list[str]:
         promises, report = TypeAdapter(tuple[Promises, ProbeReport]).validate_json(text)
     except OSError:
         return []
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return ["cannot parse the probe's report; check that the image was built with `umbel build`"]
     result = ProbeResult(time=time, promises=promises, findings=judge(report, promises))
     with contextlib.suppress(OSError):  # a full disk must not keep the agent from stopping clients

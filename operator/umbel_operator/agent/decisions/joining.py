@@ -84,7 +84,7 @@ def read(text: str, where: str) -> HubMembership:
     """
     try:
         return HubMembership(**json.loads(text))
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         raise JoinError(f"{where}: not a valid membership record; remove it, and join with a new bundle") from None
 
 

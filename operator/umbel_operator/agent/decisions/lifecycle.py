@@ -124,7 +124,7 @@ def _parse_message(message: str) -> dict[str, Any]:
     """Parses the message. The user's code may have written anything into it, so other text counts as empty."""
     try:
         content = json.loads(message)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return content if isinstance(content, dict) else {}
 

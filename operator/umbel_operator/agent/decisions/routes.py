@@ -54,7 +54,7 @@ def address(server: ServerAddress) -> RouteAddress | None:
     try:
         parts = urlsplit(server.url)
         port = parts.port or DEFAULT_PORTS[parts.scheme]
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         return None
     return RouteAddress(parts.hostname, port) if parts.hostname else None
 

@@ -164,6 +164,6 @@ def _printable(value: object) -> str:
 async def _read_json(response: aiohttp.ClientResponse) -> dict[str, Any]:
     try:
         content = json.loads(await response.text())
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return content if isinstance(content, dict) else {}

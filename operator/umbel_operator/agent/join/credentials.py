@@ -110,7 +110,7 @@ class HubCredentials:
         text = written(replace(access, token=token))
         try:
             self._replace_token(access.server, token)
-        except (AccessError, JobError, OSError):
+        except AccessError, JobError, OSError:
             self.adopt(text)
         return text
 
@@ -205,7 +205,7 @@ def life(token: str | None) -> tuple[float, float] | None:
     try:
         claims: Mapping[str, Any] = json.loads(_decode_base64url((token or "").split(".")[1]))
         return float(claims["iat"]), float(claims["exp"])
-    except (IndexError, KeyError, ValueError, TypeError, OverflowError, RecursionError):
+    except IndexError, KeyError, ValueError, TypeError, OverflowError, RecursionError:
         return None
 
 

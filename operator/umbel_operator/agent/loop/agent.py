@@ -216,7 +216,7 @@ class Agent:
             names_before = set(self._names_at_hub)
             try:
                 clients = await self._context.hub.list(kube.FEDERATED_CLIENT, self._identity.namespace)
-            except (kube.ApiError, AccessError):
+            except kube.ApiError, AccessError:
                 continue  # without an answer, nothing is known to be gone
             listed = {obj["metadata"]["name"] for obj in clients}
             for name in names_before - listed:  # the watch will report these late, or never

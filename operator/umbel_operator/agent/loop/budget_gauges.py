@@ -32,7 +32,7 @@ async def update_budgets(
     try:
         stored = await update_grants(store, lambda unchanged: unchanged)
         grants = stored if record is None else record.completed(stored)
-    except (OSError, kube.ApiError, AccessError, DamagedRecord):
+    except OSError, kube.ApiError, AccessError, DamagedRecord:
         grants = Grants()  # a job that needs the ledger logs the fault
     metrics.epsilon.clear()
     for name, dataset in site.datasets.items():

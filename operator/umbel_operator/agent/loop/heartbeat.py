@@ -80,7 +80,7 @@ async def wait_until_free(hub: kube.Kube, namespace: str) -> None:
         await asyncio.sleep(BEAT_SECONDS)
         try:
             beat = await read(hub, namespace)
-        except (kube.ApiError, AccessError):
+        except kube.ApiError, AccessError:
             beat = None  # whether the other agent is alive is not known
         if beat is None or beat != last_beat:
             last_beat = beat

@@ -143,7 +143,7 @@ async def is_out_of_reach(agent: CheckedAgent) -> bool:
     """Whether the silo has joined through an entrance whose name only the pods of the hub's cluster know."""
     try:
         membership = await agent.store.load()
-    except (kube.ApiError, AccessError, JoinError):  # `route` reports these
+    except kube.ApiError, AccessError, JoinError:  # `route` reports these
         return False
     entrance = membership.entrance() if membership is not None and membership.joined else None
     return entrance is not None and is_cluster_name(entrance.address[0]) and not in_pod()
@@ -360,7 +360,7 @@ async def list_probe_warnings(silo: kube.Kube, namespace: str, site: SiteFile) -
     """Returns what the probes of the silo's present pods have warned of, such as entries that a job cannot read."""
     try:
         pods = await silo.list(kube.POD, namespace, selector=f"{SILO}={site.silo}")
-    except (kube.ApiError, AccessError):  # a check of the volumes needs no right to list pods
+    except kube.ApiError, AccessError:  # a check of the volumes needs no right to list pods
         return []
     warnings = {pod["metadata"]["name"]: probe_warning(pod.get("status") or {}) for pod in pods}
     return [f"warning about the dataset of pod {name}: {warning}" for name, warning in warnings.items() if warning]

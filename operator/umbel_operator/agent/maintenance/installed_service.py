@@ -98,6 +98,6 @@ def _call_systemd(*arguments: str) -> bool:
     command = ["systemctl", "--user", *arguments]
     try:
         subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=True, timeout=STOP_SECONDS)
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return False
     return True

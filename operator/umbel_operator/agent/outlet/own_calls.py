@@ -45,7 +45,7 @@ async def _serve(streams: carry.Streams, expected: bytes, target: str, entrance:
     try:
         async with asyncio.timeout(HEAD_SECONDS):
             head = await reader.readuntil(b"\r\n\r\n")
-    except (OSError, EOFError, asyncio.LimitOverrunError):
+    except OSError, EOFError, asyncio.LimitOverrunError:
         return
     headers = {name.lower(): value for name, _, value in (line.partition(b": ") for line in head.split(b"\r\n"))}
     if not hmac.compare_digest(headers.get(b"proxy-authorization", b""), expected):

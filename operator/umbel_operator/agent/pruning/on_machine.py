@@ -90,7 +90,7 @@ def _count_bytes(path: Path) -> int:
         if not _is_folder(path):
             return path.lstat().st_size
         return sum(Path(parent, name).lstat().st_size for parent, _, names in os.walk(path) for name in names)
-    except (PermissionError, FileNotFoundError):  # the job's code has protected it, or its client is still ending
+    except PermissionError, FileNotFoundError:  # the job's code has protected it, or its client is still ending
         return 0
 
 

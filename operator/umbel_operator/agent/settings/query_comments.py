@@ -30,6 +30,8 @@ def mark_line_ends(text: str) -> dict[str, str]:
     pieces = []
     done = 0
     for token in _scalars(text):
+        assert token.start_mark
+        assert token.end_mark
         *lines, last = text[token.start_mark.index : token.end_mark.index].split("\n")
         header = lines[:1] if token.style in ("|", ">") else []
         marked = [_mark_end(line, token.style) for line in lines[len(header) :]]

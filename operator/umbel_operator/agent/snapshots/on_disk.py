@@ -89,7 +89,7 @@ def observe_snapshot(parent: Path) -> SnapshotState | None:
             is_running = _is_locked(attempt)
             record = json.load(attempt)
         changed_at = folder.stat().st_mtime
-    except (FileNotFoundError, ValueError):  # a start or a removal may have been cut short
+    except FileNotFoundError, ValueError:  # a start or a removal may have been cut short
         return SnapshotState(dataset="") if folder.exists() else None
     outcome = snapshot_messages.decode_outcome(record["earlier"] or "") if is_running else _read_outcome(folder)
     return SnapshotState(record["dataset"], record["agentRun"], is_running, outcome, changed_at)

@@ -8,7 +8,7 @@ import shutil
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import BinaryIO, Protocol, TypeVar
+from typing import BinaryIO, Protocol
 
 from umbel.common import kept_log
 from umbel.common.contracts import kept_files
@@ -31,9 +31,7 @@ from umbel_operator.kube import volume_reader
 
 START_ERRORS = (*PULL_ERRORS, "CreateContainerConfigError", "CreateContainerError", "RunContainerError", "StartError")
 AGENTS = "app.kubernetes.io/name=umbel-agent"  # selects the Deployments of the silo's chart
-PLAIN_IMAGE = "python:3.13-slim"
-
-Found = TypeVar("Found")
+PLAIN_IMAGE = "python:3.14-slim"
 
 
 class NoClientState(CliError):
@@ -53,7 +51,7 @@ class ClientChoice:
     uid: str = ""
     image: str = ""
 
-    def pick(self, by_uid: Mapping[str, Found], where: str, is_retained: Callable[[Found], bool]) -> Found:
+    def pick[Found](self, by_uid: Mapping[str, Found], where: str, is_retained: Callable[[Found], bool]) -> Found:
         """Returns the one that is meant, of those that have the job's name. Without a uid, a job that still exists
         comes before the retained state of deleted ones. Raises CliError."""
         matching_uids = sorted(uid for uid in by_uid if uid.startswith(self.uid))

@@ -346,7 +346,7 @@ def _read_text(path: Path) -> str | None:
     try:
         with open(path, "rb", opener=_open_as_it_is) as file:
             return (file.read(READ_BYTES) or b"").decode("utf-8", "replace")
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
 
 

@@ -44,7 +44,7 @@ class NoteSecret:
         try:
             async with asyncio.timeout(CALL_SECONDS):
                 secret = await self._silo.get(kube.SECRET, self._secret, self._namespace)
-        except (kube.ApiError, AccessError, TimeoutError):
+        except kube.ApiError, AccessError, TimeoutError:
             return ""
         data = (secret or {}).get("data") or {}
         return b64decode(data.get(name, "")).decode("ascii", "replace")

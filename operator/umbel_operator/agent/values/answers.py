@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping
-from dataclasses import asdict, dataclass, fields
+from dataclasses import asdict, dataclass, fields, replace
 from typing import Literal
 
 from umbel_operator.agent.values.request import ApprovalRequest
@@ -113,7 +113,7 @@ def read_answers(text: str, until_changed: str = "") -> dict[str, ApprovalAnswer
         key = _key(answer)
         kind = ChangeRequest if key in words else ApprovalAnswer
         overridden = [word.removeprefix(f"{key}:") for word in words if word.startswith(f"{key}:")]
-        answers[name] = kind(**asdict(answer) | {"overridden": " ".join(overridden)})
+        answers[name] = replace(kind(**asdict(answer)), overridden=" ".join(overridden))
     return answers
 
 

@@ -104,13 +104,13 @@ class ClientStart:
             values = {name: value for name, value in fields.items() if name in known}
             values["server"] = ServerAddress(**fields["server"])
             return ClientStart(**values)
-        except (KeyError, TypeError):
+        except KeyError, TypeError:
             return None
 
 
 def _parse_object(text: str) -> dict[str, Any]:
     try:
         fields = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return fields if isinstance(fields, dict) else {}

@@ -37,7 +37,7 @@ class QueueTime:
     def parse(text: str) -> QueueTime:
         try:
             return QueueTime(**{name: float(value) for name, value in json.loads(text).items()})
-        except (ValueError, TypeError, AttributeError):
+        except ValueError, TypeError, AttributeError:
             return QueueTime()
 
 

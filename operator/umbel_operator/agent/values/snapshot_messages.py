@@ -119,7 +119,7 @@ def decode_outcome(text: str, details: str = "") -> Outcome | None:
         fields = {**json.loads(details or "{}"), **json.loads(text)}
         kind: type[Outcome] = TakenSnapshot if "digest" in fields else SnapshotFault
         return kind(**{name: value for name, value in fields.items() if name in kind.__dataclass_fields__})
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return None
 
 

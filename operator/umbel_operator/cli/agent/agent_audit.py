@@ -86,7 +86,7 @@ def user_name() -> str:
     """Returns who runs this command, also under sudo."""
     try:
         user = getpass.getuser()
-    except (KeyError, OSError):  # a pod's user has no name
+    except KeyError, OSError:  # a pod's user has no name
         user = str(os.getuid())
     person = os.environ.get("SUDO_USER", user)
     return user if person == user else f"{person} as {user}"

@@ -89,7 +89,7 @@ async def _explain_refusal(storage: SiloStorage, client: ClientChoice) -> str:
     """Says why the agent has refused the job, if the job still exists, and that is the last recorded decision."""
     try:
         record = chain.read(await storage.record.parts())
-    except (OSError, ApiError):
+    except OSError, ApiError:
         return ""  # whoever may read the log needs no right to the record
     deleted = set()
     for entry in reversed(record.entries):

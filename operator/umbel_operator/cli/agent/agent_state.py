@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar, get_args
+from typing import Any, get_args
 
 import click
 from click.core import ParameterSource
@@ -27,8 +27,6 @@ from umbel_operator.agent.storage.silo_storage import SiloStorage
 from umbel_operator.cli.agent import found_agent
 from umbel_operator.cli.options import CONTEXT
 from umbel_operator.kube.kubeconfig import AccessError, default_kubeconfig
-
-Result = TypeVar("Result")
 
 
 def _if_given(ctx: click.Context, option: click.Parameter, value: str) -> str | None:
@@ -147,15 +145,15 @@ class AgentState:
     def folder(self) -> Path:
         return self.state_dir or default_directory(self.site.silo)
 
-    def run(self, work: Callable[[SiloStorage], Awaitable[Result]]) -> Result:
+    def run[Result](self, work: Callable[[SiloStorage], Awaitable[Result]]) -> Result:
         """Runs ``work`` with the silo's storage. Raises CliError."""
         return self._run(work)
 
-    def act(self, work: Callable[[Workloads], Awaitable[Result]]) -> Result:
+    def act[Result](self, work: Callable[[Workloads], Awaitable[Result]]) -> Result:
         """Runs ``work`` with the silo's clients and trials. Raises CliError."""
         return self._run(lambda storage: work(workloads_beside(storage, self.site)))
 
-    def _run(self, work: Callable[[FolderStorage | NamespaceStorage], Awaitable[Result]]) -> Result:
+    def _run[Result](self, work: Callable[[FolderStorage | NamespaceStorage], Awaitable[Result]]) -> Result:
         async def with_storage() -> Result:
             async with open_storage(
                 self.backend,
@@ -185,7 +183,7 @@ def _check_silo(folder: Path, silo: str) -> None:
     """
     try:
         kept = joining.read(FileStore(folder).path.read_text(), str(folder))
-    except (OSError, ValueError, joining.JoinError):  # the commands also work without a readable membership
+    except OSError, ValueError, joining.JoinError:  # the commands also work without a readable membership
         return
     if kept.joined and kept.silo != silo:
         raise CliError(

@@ -8,7 +8,6 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import click
 
@@ -20,8 +19,6 @@ from umbel_operator.agent.values.backend_error import BackendError
 from umbel_operator.cli.agent.agent_state import BACKEND, SITE, STATE_DIR, AgentState, find_agent
 from umbel_operator.cli.options import CONTEXT
 from umbel_operator.kube.kubeconfig import AccessError, default_kubeconfig
-
-Result = TypeVar("Result")
 
 KUBECONFIG = click.option(
     "--kubeconfig",
@@ -120,7 +117,7 @@ def uninstall_command(
     replace(state, hub_secret=hub_secret).act(lambda workloads: workloads.uninstall(order))
 
 
-def with_cluster(
+def with_cluster[Result](
     kubeconfig: Path | None, context: str | None, work: Callable[[kube.Kube], Awaitable[Result]], *, as_kubectl: bool
 ) -> Result:
     """Runs ``work`` with a connection to the silo's own cluster.

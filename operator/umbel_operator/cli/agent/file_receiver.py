@@ -76,7 +76,7 @@ def _parse_header(line: bytes) -> SavedFile:
     try:
         path, size, modified_ns = json.loads(line)
         encoded = os.fsencode(path)
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         raise DamagedStream from None
     stays_inside = b"\0" not in encoded and {b"", b".", b".."}.isdisjoint(encoded.split(b"/"))
     if not (stays_inside and type(size) is int and type(modified_ns) is int and 0 <= size < 2**63):

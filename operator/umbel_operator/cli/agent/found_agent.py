@@ -65,7 +65,7 @@ def noted_site_file(state_dir: Path, note: str = SITE_NOTE) -> Path | None:
     """Returns the path of the site file with which an agent last ran there, if one has. Raises CliError."""
     try:
         return Path(os.fsdecode((state_dir / note).read_bytes()))
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     except OSError as error:
         raise CliError(f"{state_dir / note}: cannot be read ({error.strerror}); specify --site") from None

@@ -6,7 +6,6 @@ import datetime
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import TypeVar
 
 import click
 
@@ -28,7 +27,6 @@ from umbel_operator.cli.agent.agent_state import AgentState
 
 TRIES = 5
 BUSY = "another user is changing approvals at the same time; review the request and try again"
-Result = TypeVar("Result")
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,7 +148,7 @@ def chosen(
     return stored, request
 
 
-def with_stores(work: Callable[[Sequence[ApprovalStore]], Awaitable[Result]], state: AgentState) -> Result:
+def with_stores[Result](work: Callable[[Sequence[ApprovalStore]], Awaitable[Result]], state: AgentState) -> Result:
     if state.site.policy.approval == "Auto":
         raise CliError("policy.approval is Auto, so jobs need no approval; set it to Manual to review jobs")
 
@@ -183,7 +181,7 @@ def now() -> str:
     return datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-def _given(read: Callable[[str], Result], text: str, what: str) -> Result:
+def _given[Result](read: Callable[[str], Result], text: str, what: str) -> Result:
     try:
         return read(text)
     except ValueError as error:

@@ -43,7 +43,7 @@ def page(job: str, results: dict[str, bytes], silos: Sequence[SiloRow] = ()) -> 
     """Returns the report of an analysis. Raises CliError for the result of another program."""
     try:
         return report.page(job, json.loads(results[RESULT]), silos)
-    except (KeyError, TypeError):
+    except KeyError, TypeError:
         raise CliError(f"{job}: the result is not an analysis; download it with `umbel model get`") from None
 
 

@@ -9,7 +9,7 @@ import time
 from collections.abc import Awaitable, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -50,7 +50,6 @@ from umbel_operator.hub.reason_table import (
 from umbel_operator.kube import FEDERATED_JOB, PVC, ApiError, Kube, Object, volume_reader
 from umbel_operator.kube.volume_reader import POLL_SECONDS
 
-T = TypeVar("T")
 REMOVE_SECONDS = 5.0
 USUAL_RELEASE_SECONDS = 5.0  # a shorter wait is not worth a line
 RELEASE_SECONDS = 120.0  # a server that stays longer, for an offline silo, is read while it runs
@@ -519,7 +518,7 @@ def _in_gibibytes(size: int) -> str:
     return f"{round(size / 2**30, 2):,g}Gi"
 
 
-async def _unless_forbidden(listing: Awaitable[list[T]]) -> list[T]:
+async def _unless_forbidden[T](listing: Awaitable[list[T]]) -> list[T]:
     """Ignores a lack of permission, because removing a volume must not require permissions for other objects."""
     try:
         return await listing

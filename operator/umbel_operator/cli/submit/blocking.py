@@ -9,14 +9,11 @@ import contextvars
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
-from typing import TypeVar
 
 from umbel.errors import CliError
 from umbel_operator.cli.hub_labels import find_hub_labels
 from umbel_operator.kube import ApiError, Kube
 from umbel_operator.kube.kubeconfig import AccessError, default_kubeconfig, in_pod
-
-Result = TypeVar("Result")
 
 
 class BlockingHub:
@@ -28,7 +25,7 @@ class BlockingHub:
         self.kubeconfig = kubeconfig
         self._in_pod = not (kubeconfig or context or self._paths[0].exists()) and in_pod()
 
-    def call(self, work: Callable[[Kube], Awaitable[Result]]) -> Result:
+    def call[Result](self, work: Callable[[Kube], Awaitable[Result]]) -> Result:
         """Runs ``work`` in a thread with its own event loop. Ctrl-C cancels it, and is raised once it has cleaned up.
         Raises CliError for errors of the API server or the kubeconfig."""
         cancel: Future[Callable[[], object]] = Future()
@@ -48,7 +45,7 @@ class BlockingHub:
                     cancel.result()()
                 raise
 
-    async def _connected(self, work: Callable[[Kube], Awaitable[Result]]) -> Result:
+    async def _connected[Result](self, work: Callable[[Kube], Awaitable[Result]]) -> Result:
         try:
             kube = Kube.in_cluster() if self._in_pod else Kube.from_kubeconfig(self._paths, self._context)
             kube.find_labels = find_hub_labels

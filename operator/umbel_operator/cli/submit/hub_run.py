@@ -8,7 +8,6 @@ import time
 from collections.abc import Awaitable
 from dataclasses import replace
 from pathlib import Path
-from typing import TypeVar
 
 import yaml
 
@@ -51,8 +50,6 @@ PREPARATION = f"job/{KEPT}"
 METRICS = (job_report.HISTORY, job_report.INITIAL, job_report.RESULTS)
 SMALL_FILES = (*LOG, ORIGIN, PREPARATION, *METRICS, f"job/{silo_rows.FILE}")
 ORIGIN_POLL_SECONDS = 0.5
-
-T = TypeVar("T")
 
 
 def tie_to_job(run: RunDirectory, job: Object, kube: Kube, kubeconfig: Path | None) -> None:
@@ -192,7 +189,7 @@ async def _download_volume(
     return RunOutputs(model=False, best="")
 
 
-async def _with_small_files(
+async def _with_small_files[T](
     kube: Kube, volume: volumes.ModelVolume, job: Object | None, run: RunDirectory, copying: Awaitable[T]
 ) -> tuple[volumes.ModelVolume, T]:
     """Runs `_read_small_files` and ``copying`` concurrently. Both finish, so a failed copy still leaves the log."""

@@ -290,7 +290,7 @@ async def _may_have_started(kube: Kube, job: Object) -> bool:
             volume = await find_volume(kube, job)
             paths = (job_report.HISTORY, job_report.INITIAL)
             return volume is not None and bool(await volumes.read_files(kube, volume, volume.image, *paths))
-    except (ApiError, CliError, TimeoutError):
+    except ApiError, CliError, TimeoutError:
         return True
 
 

@@ -171,7 +171,7 @@ class HubCA:
             current = client["spec"].get("certificate") or ""
             try:
                 current = self._certificate(client, current, now)
-            except (KeyboardInterrupt, SystemExit):
+            except KeyboardInterrupt, SystemExit:
                 raise
             # A silo may send anything as its request. The library does not always raise ValueError for it, and a panic
             # of its native code is not even an Exception.
@@ -229,7 +229,7 @@ def _fits_key(certificate: bytes, key: bytes) -> bool:
         return not certificate or _public_pem(x509.load_pem_x509_certificate(certificate).public_key()) == _public_pem(
             public
         )
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         return False
 
 

@@ -92,7 +92,7 @@ def holds_another_key(secret: Object, keys: Keys) -> bool:
     """Whether a key would be lost if ``keys`` replaced the Secret, which may be damaged."""
     try:
         held = load_pem_private_key(b64decode((secret.get("data") or {})[KEY]), None)
-    except (KeyError, ValueError, TypeError, UnsupportedAlgorithm):
+    except KeyError, ValueError, TypeError, UnsupportedAlgorithm:
         return False
     return held.public_key() != load_pem_private_key(keys.key, None).public_key()
 

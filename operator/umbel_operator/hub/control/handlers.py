@@ -113,7 +113,7 @@ async def _release(loop: JobLoop) -> None:
                 return
         except Unreachable:
             pass  # the server has just ended, or restarts
-        except (ApiError, AccessError):
+        except ApiError, AccessError:
             raise
         except Exception:  # a bug must not keep the job forever
             logs.error("fault", trace=True, job=loop.obj["metadata"]["name"])

@@ -10,7 +10,7 @@ import asyncio
 import time
 from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 from umbel_operator.api import names
 from umbel_operator.api.conditions import find, seconds
@@ -45,8 +45,6 @@ from umbel_operator.kube import (
     Kind,
     Kube,
 )
-
-T = TypeVar("T")
 
 
 class ApiReader:
@@ -277,7 +275,7 @@ def _event_time(event: Object) -> str:
     return str(event.get("lastTimestamp") or event.get("eventTime") or event["metadata"]["creationTimestamp"])
 
 
-async def _unchanged(value: T) -> T:
+async def _unchanged[T](value: T) -> T:
     return value
 
 

@@ -70,6 +70,6 @@ def _is_ours(secret: Object) -> bool:
         return False
     try:
         identities = pki.names_in(b64decode(secret["data"]["tls.crt"]), x509.UniformResourceIdentifier)
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return False
     return any(identity.endswith("/entrance") for identity in identities)

@@ -273,7 +273,7 @@ class EntranceService:
         try:
             async with self._handshakes.wait(origin):
                 request = protocol.read(TunnelRequest, (await socket.receive()).data)
-        except (ValueError, TimeoutError):
+        except ValueError, TimeoutError:
             raise TunnelRefused(protocol.MALFORMED, "answer the challenge with a request that names a target") from None
         key = self._directory.key(request.silo)
         silo = request.silo if key is not None and protocol.is_signed_by(key, request, challenge) else ""

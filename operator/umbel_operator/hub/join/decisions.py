@@ -76,7 +76,7 @@ def invitation(secret: Object | None) -> JoinInvitation | None:
         if data[KEY]:
             load_pem_public_key(data[KEY].encode())
         return JoinInvitation(data[TOKEN], seconds(data[EXPIRES]), data[KEY])
-    except (KeyError, ValueError, UnsupportedAlgorithm, binascii.Error):
+    except KeyError, ValueError, UnsupportedAlgorithm, binascii.Error:
         return None
 
 

@@ -186,7 +186,7 @@ async def _read_json_body(http: web.Request) -> object:
     try:
         async with asyncio.timeout(BODY_SECONDS):
             return json.loads(await http.read())
-    except (ValueError, RecursionError, TimeoutError, web.HTTPRequestEntityTooLarge):
+    except ValueError, RecursionError, TimeoutError, web.HTTPRequestEntityTooLarge:
         return None
 
 

@@ -43,7 +43,7 @@ def received(lease: Object, before: Object | None, now: float) -> dict[str, Any]
 def _seconds_or_zero(agent_time: str) -> float:
     try:
         return seconds(agent_time)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0.0
 
 
@@ -51,7 +51,7 @@ def report(lease: Object | None) -> dict[str, Any]:
     """Returns what the agent reports about its silo; {} if that cannot be read."""
     try:
         parsed = json.loads(((lease or {})["metadata"].get("annotations") or {})[names.AGENT_REPORT])
-    except (KeyError, TypeError, ValueError, RecursionError):
+    except KeyError, TypeError, ValueError, RecursionError:
         return {}
     return parsed if isinstance(parsed, dict) else {}
 

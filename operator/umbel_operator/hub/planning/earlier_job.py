@@ -105,7 +105,7 @@ def _read_last_round(claim: Object) -> int:
     notes = claim.get("annotations") or {}
     try:
         return int(json.loads(notes.get(names.MODEL) or notes[names.FAILURE])["round"])
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return 0
 
 

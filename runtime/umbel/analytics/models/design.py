@@ -161,4 +161,4 @@ def _restricted_cubic(values: Floats, knots: Sequence[float], number: int) -> Fl
     first, second, third = (np.maximum(values - start, 0) ** 3 for start in (knot, penultimate, last))
     # Beyond the last knot, this cancels the cubic and the square of the first term.
     tail = (second * (last - knot) - third * (penultimate - knot)) / (last - penultimate)
-    return (first - tail) / (last - knots[0]) ** 2
+    return np.asarray((first - tail) / (last - knots[0]) ** 2)

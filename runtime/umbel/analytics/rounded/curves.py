@@ -66,7 +66,7 @@ def survival(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
         # In units of a typical person's weight, in which large ones count more. Five of these hide one person.
         totals = sums["weights"].sum(axis=(1, 2))
         weighted = sums["weights"] * (totals / np.where(totals > 0, sums["squares"], 1))[:, None, None]
-        variances = list(map(robust_variance, sums["weights"], sums["rowSquares"]))
+        variances = list(map(robust_variance, sums["weights"], sums["rowSquares"], strict=True))
         exact_test = partial(robust_log_rank, sums["weights"], sums["rowSquares"])
         result["weights"] = step.weights
     of_groups = zip(counts, persons, weighted, variances, strict=True)

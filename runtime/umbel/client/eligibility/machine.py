@@ -66,7 +66,7 @@ class Machine:
         try:
             total, busy = _ticks((self._root / "proc/stat").read_text())
             self._samples.append(LoadSample(now, total, busy, own_ticks(self._root / "proc", self._pid)))
-        except (OSError, ValueError, IndexError):
+        except OSError, ValueError, IndexError:
             self._samples.clear()  # earlier samples are too old by now
         while len(self._samples) > 2 and now - self._samples[1].at >= SPAN_SECONDS:
             self._samples.popleft()
@@ -162,7 +162,7 @@ def _interfaces(net: Path) -> tuple[str, ...] | None:
     """Returns the interfaces of the default routes with the lowest metric, for IPv4 and IPv6."""
     try:
         found = [*_cheapest(_ipv4(net / "route")), *_cheapest(_ipv6(net / "ipv6_route"))]
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return None
     return tuple(sorted(set(found)))
 

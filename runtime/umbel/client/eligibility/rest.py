@@ -63,5 +63,5 @@ class Rest:
             stored = json.loads(self._file.read_bytes())
             left = float(stored["seconds"]) - max(0.0, self._clock() - float(stored["since"]))
             return max(0.0, left) if stored["server"] == self._server else 0.0
-        except (OSError, ValueError, KeyError, TypeError):
+        except OSError, ValueError, KeyError, TypeError:
             return 0.0

@@ -42,7 +42,7 @@ def _time(text: str) -> str:
 def _zone(text: str) -> str:
     try:
         zoneinfo.ZoneInfo(text)
-    except (zoneinfo.ZoneInfoNotFoundError, ValueError, OSError):
+    except zoneinfo.ZoneInfoNotFoundError, ValueError, OSError:
         raise _wrong(f"{shown(text)} is not a known time zone on this machine", "use a value like Europe/Berlin") from (
             None
         )

@@ -118,7 +118,7 @@ class Overlay:
         """Returns the absolute path if it is in the overlay."""
         try:
             path = Path(os.path.abspath(os.fsdecode(name)))
-        except (TypeError, OSError):  # a file descriptor, or the working directory was deleted
+        except TypeError, OSError:  # a file descriptor, or the working directory was deleted
             return None
         return path if path.is_relative_to(self.path) and "__pycache__" not in path.parts else None
 

@@ -129,7 +129,7 @@ class MaskedTasks:
         try:
             _take_over(path)
             journal = UnmaskingJournal(_whole_lines(path), partial(_append, path))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             fault = "the journal of secure sums cannot be read, so a repeated sum could reveal an update"
             raise CodeFault(f"{path}: {fault}; restore it, or start a new job with a new state folder") from None
         if self._terms.comparison is not None:

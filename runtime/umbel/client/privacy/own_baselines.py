@@ -114,5 +114,5 @@ class OwnBaselines:
     def _load_initial(self) -> list[BaselineMetrics]:
         try:
             return [BaselineMetrics(**json.loads((self._state / INITIAL_FILE).read_bytes())[self._welcome.job_uid])]
-        except (OSError, ValueError, KeyError, TypeError):
+        except OSError, ValueError, KeyError, TypeError:
             return []

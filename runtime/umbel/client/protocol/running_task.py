@@ -6,13 +6,11 @@ import asyncio
 import copy
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from umbel.client.protocol.reuse import EarlierWork
 from umbel.wire import umbel_pb2 as pb
 
 Reply = pb.UpdateHeader | pb.Evaluation | pb.Decline  # the message that tells the server the result of a task
-AnyReply = TypeVar("AnyReply", bound=Reply)
 
 
 @dataclass(eq=False)
@@ -133,7 +131,7 @@ class RunningTask:
         # This takes back a wrap-up that has come meanwhile, but not a cancellation.
         self.work.stopping = self.work.dropped
 
-    def address(self, reply: AnyReply) -> AnyReply:
+    def address[AnyReply: Reply](self, reply: AnyReply) -> AnyReply:
         """Returns a copy of a result as the answer to this task. It may have been made for an earlier attempt."""
         addressed = copy.copy(reply)
         addressed.attempt = self.task.attempt

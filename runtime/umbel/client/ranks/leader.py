@@ -15,7 +15,7 @@ import socket
 from collections.abc import AsyncIterator, Coroutine
 from dataclasses import astuple, replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from umbel.client.channel import memory
 from umbel.client.channel.memory import Shared
@@ -34,8 +34,6 @@ from umbel.core.task_batch import JoinedJob
 from umbel.errors import UmbelError
 from umbel.wire import address
 from umbel.wire.credentials import Credentials
-
-Result = TypeVar("Result")
 
 log = logging.getLogger("umbel.client")
 
@@ -78,7 +76,7 @@ class Leader:
     def has(self, rank: int) -> bool:
         return rank in self._peers
 
-    async def guard(self, work: Coroutine[Any, Any, Result]) -> Result:
+    async def guard[Result](self, work: Coroutine[Any, Any, Result]) -> Result:
         """Returns the result of ``work``. Ends it and raises RankLost if a rank is lost."""
         task = asyncio.ensure_future(work)
         try:

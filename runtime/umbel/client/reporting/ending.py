@@ -38,7 +38,7 @@ def final_round(state: Path, job: str) -> int | None:
     metadata = _final_metadata(state)
     try:
         return int(metadata["round"]) if metadata["job_uid"] == job else None
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return None
 
 
@@ -47,7 +47,7 @@ def _final_metadata(state: Path) -> dict[str, str]:
     try:
         with safe_open(str(state / "model.safetensors"), framework="numpy") as file:
             return file.metadata() or {}
-    except (OSError, SafetensorError):
+    except OSError, SafetensorError:
         return {}
 
 

@@ -104,6 +104,6 @@ def read(state: Path, start: int = 0) -> tuple[list[Notice], int]:
     for line in whole.splitlines():
         try:
             found.append(Notice(*map(str, json.loads(line))))
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             continue
     return found, start + len(whole)

@@ -41,7 +41,7 @@ def parse(content: bytes) -> TimeTotals | None:
         fields = json.loads(content.partition(b"\n")[0])
         seconds = [float(fields[name]) for name in ("ran", "trained", "evaluated")]
         starts = int(fields["starts"])
-    except (ValueError, TypeError, KeyError, OverflowError, RecursionError):
+    except ValueError, TypeError, KeyError, OverflowError, RecursionError:
         return None
     return TimeTotals(starts, *seconds) if all(0 <= value < math.inf for value in seconds) else None
 

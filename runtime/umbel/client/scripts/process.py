@@ -159,7 +159,7 @@ class ScriptProcess:
     def _closed_on_failure(self) -> Iterator[None]:
         try:
             yield
-        except (EOFError, ConnectionError):
+        except EOFError, ConnectionError:
             self._failed.set()
             how = describe_end(self._process.wait())
             self.close()

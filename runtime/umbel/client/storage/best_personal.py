@@ -62,6 +62,6 @@ def _round_of(path: Path, job_uid: str) -> int | None:
     try:
         with safe_open(str(path), framework="numpy") as file:
             metadata = file.metadata() or {}
-    except (FileNotFoundError, SafetensorError):
+    except FileNotFoundError, SafetensorError:
         return None
     return int(metadata["round"]) if metadata.get("job_uid") == job_uid else None

@@ -142,7 +142,7 @@ def successor_of(folder: Path, round_: int) -> Path | None:
     """Returns the successor, unless it is from a later round than this one, to which the server has gone back."""
     try:
         name, its_round = json.loads((folder / SUCCESSOR).read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return folder.with_name(name) if its_round <= round_ else None
 
@@ -155,7 +155,7 @@ def verify(folder: Path) -> None:
     """
     try:
         digests = json.loads((folder / DIGESTS).read_bytes())
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         raise DamagedState(folder / DIGESTS) from None
     for name, digest in digests.items():
         if not (folder / name).is_file() or _digest(folder / name) != digest:
@@ -165,7 +165,7 @@ def verify(folder: Path) -> None:
 def _digest(path: Path) -> str:
     algorithm: Any = xxhash.xxh3_128
     with path.open("rb") as file:
-        return hashlib.file_digest(file, algorithm).hexdigest()
+        return str(hashlib.file_digest(file, algorithm).hexdigest())
 
 
 def copy(folder: Path, parent: Path) -> None:
@@ -196,8 +196,7 @@ def unpack(state: Mapping[str, Any], folder: Path) -> Checkpoint:
         (folder / KEPT).write_bytes(data.data)
         return Checkpoint(folder)
     with tarfile.open(fileobj=io.BytesIO(data.data)) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.4 has added it
-        archive.extractall(folder)
+        archive.extractall(folder, filter="data")
     if REFERENCE in state:
         return referred_to(state[REFERENCE], folder.parent)._replace(folder=folder)
     return Checkpoint(folder, **json.loads((folder / "position").read_text()))  # from a trainer under 0.4.0

@@ -84,7 +84,7 @@ def _read_reference(path: Path) -> Checkpoint | None:
         _read_metadata(path)  # checks the header
         reference = _read_state(path)[silo_state.USER + checkpoints.REFERENCE]
         return checkpoints.referred_to(reference, path.parent / checkpoints.FOLDER)
-    except (KeyError, ValueError, DamagedState):  # it has none, or is damaged, which is found if it is ever used
+    except KeyError, ValueError, DamagedState:  # it has none, or is damaged, which is found if it is ever used
         return None
 
 

@@ -96,7 +96,7 @@ class DataHistory:
                 stored = json.loads(self._file.read_bytes())
                 if stored["job"] == job_uid and all(map(_describe, stored["versions"])):
                     return list(stored["versions"])
-        except (OSError, ValueError, TypeError, KeyError, RecursionError):
+        except OSError, ValueError, TypeError, KeyError, RecursionError:
             log.warning("%s cannot be read, so an earlier change of the data goes unnoticed", self._file)
         return []
 
@@ -105,7 +105,7 @@ def last_job(state: Path) -> str | None:
     """Returns the uid of the last job that has given a task to a client with this state, or None if that is unknown."""
     try:
         return str(json.loads((state / FILE).read_bytes())["job"])
-    except (OSError, ValueError, TypeError, KeyError, RecursionError):
+    except OSError, ValueError, TypeError, KeyError, RecursionError:
         return None
 
 

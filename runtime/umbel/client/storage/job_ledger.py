@@ -21,7 +21,6 @@ import logging
 import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TypeVar
 
 from umbel.client.channel.process import DiskFault
 from umbel.client.reporting.ending import final_job
@@ -38,8 +37,6 @@ FOLDER = "jobs"
 MODEL = "model.safetensors"
 C_CLIENT_FILES = ("participations", "participations.copy")  # the counts of examples/c-client
 UNKNOWN_JOB = "unknown"  # stands for a job that has left a privacy budget, but not its uid
-
-Content = TypeVar("Content")
 
 
 class JobLedger:
@@ -216,7 +213,7 @@ def _has_job_state(folder: Path) -> bool:
     return (folder / stored_budget.FILE).exists() or any(folder.glob("private-*.safetensors"))
 
 
-def _read(path: Path, read: Callable[[Path], Content]) -> Content:
+def _read[Content](path: Path, read: Callable[[Path], Content]) -> Content:
     """Reads a file with counts. Raises CliError if it is damaged."""
     try:
         return read(path)

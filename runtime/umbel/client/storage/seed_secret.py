@@ -35,5 +35,5 @@ def _read(state: Path, job_uid: str) -> int:
         stored = json.loads((state / FILE).read_bytes())
         secret = int(stored["secret"], 16)
         return secret if stored["job_uid"] == job_uid and is_secret(secret) else 0
-    except (OSError, ValueError, KeyError, TypeError, RecursionError):
+    except OSError, ValueError, KeyError, TypeError, RecursionError:
         return 0

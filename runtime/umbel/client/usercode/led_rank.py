@@ -47,7 +47,7 @@ class LedRank:
             return False
         try:
             self._app.release(self._context)
-        except (RuntimeError, OSError):
+        except RuntimeError, OSError:
             log.exception("the other ranks cannot be reached")
             return False
         return True

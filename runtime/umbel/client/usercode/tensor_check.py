@@ -61,7 +61,7 @@ def _read_shapes(path: Path) -> Shapes | None:
     try:
         with safe_open(str(path), framework="numpy") as file:
             return {name: tuple(file.get_slice(name).get_shape()) for name in file.keys()}  # noqa: SIM118
-    except (OSError, SafetensorError):
+    except OSError, SafetensorError:
         return None
 
 

@@ -80,7 +80,7 @@ class Failure:
         """Reads `FILE`, or a pod's last message. The user's code may have written anything there."""
         try:
             content = json.loads(message)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return None
         return cls.read(content.get("failure")) if isinstance(content, dict) else None
 

@@ -115,7 +115,7 @@ class Child:
         try:
             text, body = LENGTHS.unpack(await self._reader.readexactly(LENGTHS.size))
             return ChildMessage(json.loads(await self._reader.readexactly(text)), await self._reader.readexactly(body))
-        except (EOFError, OSError):
+        except EOFError, OSError:
             return None
 
     def kill(self) -> None:
@@ -154,7 +154,7 @@ class Parent:
         try:
             text, body = LENGTHS.unpack(self._exactly(LENGTHS.size))
             return ChildMessage(json.loads(self._exactly(text)), self._exactly(body))
-        except (EOFError, ConnectionError):
+        except EOFError, ConnectionError:
             return None
 
     def _exactly(self, count: int) -> bytes:

@@ -173,7 +173,7 @@ class EstimatorCode:
             items = [self._format(item, _join(path, value[0])) for item in value]
         else:
             paths = (path if _is_named_step(item) else _join(path, index) for index, item in enumerate(value))
-            items = list(map(self._format, value, paths))
+            items = list(map(self._format, value, paths, strict=True))
         return f"[{', '.join(items)}]" if isinstance(value, list) else f"({', '.join(items)}{',' * (len(items) == 1)})"
 
     def _refer_to(self, definition: Any, path: str) -> str:
@@ -237,7 +237,7 @@ def _as_json(value: Any) -> Any:
     """Returns a list or dict as JSON gives it back, or None if that is not the same."""
     try:
         plain = json.loads(json.dumps(value, allow_nan=False, default=_as_number))
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return None
     return plain if plain == value else None
 

@@ -137,7 +137,7 @@ def _choose_call(model: Any, base: Any, adapter: str, location: str) -> LoadingC
     settings = model.peft_config[adapter]
     try:
         stored = type(base.config).from_pretrained(location, revision=settings.revision)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         raise LoadsOtherModel(f"its base model {location} cannot be found without the job's code") from None
     options = _find_changed_settings(base.config.to_dict(), stored.to_dict())
     if "id2label" in options:

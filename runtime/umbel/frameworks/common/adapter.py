@@ -61,7 +61,7 @@ def read_epochs(ctx: Context) -> float:
     epochs = ctx.config.get("epochs", 1)
     try:
         return float(epochs)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise ValueError(f"spec.app.config.epochs is {epochs!r}; it must be a non-negative number") from None
 
 
@@ -76,7 +76,7 @@ def until_deadline(ctx: Context, in_place: Callable[[], bool] = lambda: True) ->
     counter.interruptible = True
     try:
         yield
-    except (TimeUp, StopIteration, ZeroDivisionError):
+    except TimeUp, StopIteration, ZeroDivisionError:
         if not (counter.cut and counter.done and in_place()):
             raise
         counter.doubtful = True  # so the update is not scaled up to the planned steps

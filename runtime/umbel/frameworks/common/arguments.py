@@ -32,7 +32,7 @@ def with_context(function: Function, name: str) -> Function:
         raise TypeError(f"`{name}` is a generator or async, so calling it does nothing; make it a plain function")
     try:
         parameters = list(inspect.signature(function).parameters.values())
-    except (TypeError, ValueError):  # functions written in C may have no signature
+    except TypeError, ValueError:  # functions written in C may have no signature
         return lambda first, second, ctx: function(first, second)
     positional = [p for p in parameters if p.kind in POSITIONAL]
     extra = [p for p in parameters if p not in positional[:2] and p.kind not in VARIADIC]
@@ -61,7 +61,7 @@ def gets_context(function: Function) -> bool:
     """Whether `with_context` passes the context to a function."""
     try:
         parameters = list(inspect.signature(function).parameters.values())
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False
     extra = [p for p in parameters[2:] if p.kind not in VARIADIC and p.name != DEVICE]
     return any(p.name == CTX or p.default is p.empty for p in extra)
@@ -88,7 +88,7 @@ def takes_positional(function: Function) -> bool:
     """Whether a function can be called with one argument. One written in C may not tell."""
     try:
         parameters = inspect.signature(function).parameters.values()
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return True
     return any(p.kind in (*POSITIONAL, inspect.Parameter.VAR_POSITIONAL) for p in parameters)
 

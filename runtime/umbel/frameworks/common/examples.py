@@ -209,7 +209,7 @@ def _counts_as_one(element_spec: Any) -> bool:
     """Whether `size_of` gives 1 for each element of a tf.data.Dataset."""
     try:
         return size_of(element_spec) == 1
-    except (TypeError, ValueError, IndexError):  # the shape is not known in advance
+    except TypeError, ValueError, IndexError:  # the shape is not known in advance
         return False
 
 

@@ -120,7 +120,7 @@ def attributes_of(value: object) -> dict[str, Any]:
     """Returns an object's ``__dict__``, or an empty one. It does not run a `__getattr__`, which may raise anything."""
     try:
         attributes = object.__getattribute__(value, "__dict__")
-    except (AttributeError, TypeError):
+    except AttributeError, TypeError:
         return {}
     return attributes if isinstance(attributes, dict) else {}
 

@@ -6,7 +6,7 @@ import contextlib
 import os
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import keras
 import numpy as np
@@ -31,8 +31,6 @@ from umbel.sdk.model_file import ModelFile, Unloaded
 from umbel.sdk.reported_metrics import WithRemarks
 from umbel.sdk.seeding import seed_globals
 from umbel.sdk.solver_check import SolverCheck, is_normalized
-
-Loaded = TypeVar("Loaded", bound=keras.Model)
 
 REMEDY = (
     "create the model with the job's own factory; if its layers have no explicit names, call "
@@ -105,7 +103,7 @@ def federate(
     return client.declare(num_examples, stops_early)
 
 
-def load(model: Loaded, path: str | os.PathLike[str]) -> Loaded:
+def load[Loaded: keras.Model](model: Loaded, path: str | os.PathLike[str]) -> Loaded:
     """Loads the model of a job into a Keras model, and returns that model.
 
     It warns if the file lacks trained weights, such as private ones, or if the frozen weights differ from those of the
@@ -370,7 +368,7 @@ def _assign_weights(model: Any, arrays: Mapping[str, Any], training_round: int =
     for name, variable in weights.items():
         if name in arrays:
             variable.assign(arrays[name])
-    if not all(map(np.array_equal, before, (layer.values() for layer in layers))):
+    if not all(map(np.array_equal, before, (layer.values() for layer in layers), strict=True)):
         for pooled in layers:
             pooled.layer.finalize_state()
         model.train_function = None

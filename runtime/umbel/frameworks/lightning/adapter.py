@@ -110,7 +110,7 @@ class LightningExamples(Examples):
     def _splits(self, returned: Any, ctx: Context) -> Any:
         try:
             return super()._splits(returned, ctx)
-        except (AttributeError, AssertionError):
+        except AttributeError, AssertionError:
             # `splits_of` replaces `setup` once it has run. So the error is from a loader's method, which may have read
             # `self.trainer`.
             is_set_up = is_data_module(returned) and "setup" in vars(returned)

@@ -18,7 +18,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from copy import deepcopy
 from functools import cached_property, partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Self, TypeAlias
+from typing import TYPE_CHECKING, Any, Self
 
 import torch
 
@@ -50,7 +50,7 @@ from umbel.sdk.seeding import seed_globals
 if TYPE_CHECKING:
     from umbel.frameworks.torch.dp_sgd.training import PrivateTraining
 
-Source: TypeAlias = torch.nn.Module | Callable[..., torch.nn.Module]
+type Source = torch.nn.Module | Callable[..., torch.nn.Module]
 
 NO_OPTIMIZER = "could not add its term to the gradients; use an optimizer, such as torch.optim.SGD"
 NO_PROCESS_GROUP = Remark(

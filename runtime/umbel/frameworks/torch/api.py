@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import warnings
 from collections.abc import Sequence
-from typing import TypeVar
 
 import torch
 
@@ -18,8 +17,6 @@ from umbel.frameworks.torch.parallel.client import Parallel, ParallelClient
 from umbel.sdk.api import Client
 from umbel.sdk.model_file import ModelFile
 from umbel.sdk.model_file import ModelFileError as ModelFileError
-
-Loaded = TypeVar("Loaded", bound=torch.nn.Module)
 
 
 def federate(
@@ -97,7 +94,7 @@ def federate(
     return client.declare_keep(keep).declare(num_examples, stops_early)
 
 
-def load(module: Loaded, path: str | os.PathLike[str]) -> Loaded:
+def load[Loaded: torch.nn.Module](module: Loaded, path: str | os.PathLike[str]) -> Loaded:
     """Loads the model of a job into a PyTorch module, and returns the module.
 
     It warns if the file lacks trained tensors, such as private ones, or if the frozen weights or a setting such as

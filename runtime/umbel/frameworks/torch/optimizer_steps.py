@@ -169,7 +169,11 @@ class OptimizerSteps:
         # The usual step under FedAvg has the same optimizer and parameters as the last, and is only counted.
         if self._fast_path:
             last_optimizer, last = self._fast_path
-            if last_optimizer() is optimizer and len(optimized) == len(last) and all(map(is_, optimized, last)):
+            if (
+                last_optimizer() is optimizer
+                and len(optimized) == len(last)
+                and all(map(is_, optimized, last, strict=True))
+            ):
                 self.done += 1
                 self._steps_by_optimizer[id(optimized[0])] += 1
                 return None

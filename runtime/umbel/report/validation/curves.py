@@ -161,7 +161,7 @@ def _draw_calibration(metrics: dict[int, ScoreGroups]) -> Figure:
     series = {}
     only_rules = all(groups.is_rule for groups in metrics.values())
     for number, groups in metrics.items():
-        ascending = list(map(RiskGroup, groups.risks, groups.negatives, groups.positives))[::-1]
+        ascending = list(map(RiskGroup, groups.risks, groups.negatives, groups.positives, strict=True))[::-1]
         rows += ((groups.name, group.examples, *_to_point(group, groups)) for group in ascending)
         if only_rules or not groups.is_rule:  # a rule predicts no risks, and its 1 would stretch the axes
             points = [_to_point(group, groups) for group in merge_groups(ascending)]

@@ -65,7 +65,7 @@ class RunBundle(BaseModel, frozen=True):
                 return cls.model_validate(content)
         except OSError as error:
             raise CliError(f"{path}: {error.strerror}; {remedy}") from None
-        except (ValueError, LookupError, TypeError):
+        except ValueError, LookupError, TypeError:
             raise CliError(f"{path}: is not a run bundle; {remedy}") from None
         raise CliError(
             f"{path}: the run uses Umbel {version}, and this machine has {installed}; install {version} here"

@@ -73,7 +73,7 @@ def bound_address(listen: str) -> tuple[str, int]:
     host, port = host_and_port("--listen", listen)
     try:
         found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         raise CliError(f"--listen {listen}: cannot resolve the host name; specify this machine's IP address") from None
     _, ip = min((family, str(place[0])) for family, *_, place in found)  # IPv4 first
     if ipaddress.ip_address(ip).is_loopback and host not in (ip, "localhost"):

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from io import TextIOWrapper
 from pathlib import Path
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from umbel.aggregation.departures import explain_once
 from umbel.client.environment.user_process import StartedBy
@@ -89,10 +89,7 @@ class HasOutcome(Protocol):
     def outcome(self) -> str: ...
 
 
-Result = TypeVar("Result", bound=HasOutcome)
-
-
-def tracked(
+def tracked[Result: HasOutcome](
     run: RunDirectory,
     plan: SimulationPlan,
     presenter: Presenter,

@@ -65,7 +65,7 @@ def stored_tensors(run: RunDirectory) -> set[str]:
     try:
         with safe_open(found[-1] / snapshot.MODEL, "numpy") as file:
             return set(file.keys())
-    except (OSError, SafetensorError):  # `SimulationCheckpoints.restore` reports it
+    except OSError, SafetensorError:  # `SimulationCheckpoints.restore` reports it
         return set()
 
 

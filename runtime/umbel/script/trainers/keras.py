@@ -87,7 +87,7 @@ def _watch_evaluate(run: TrainerRun, model: Any, fit_call: dict[str, Any], metri
 def _is_same_data(first: Any, second: Any) -> bool:
     """Whether two calls have the same data. Arrays count by their values, since a script may slice them anew."""
     ones, others = keras.tree.flatten(first), keras.tree.flatten(second)
-    return len(ones) == len(others) and all(map(_is_same_part, ones, others))
+    return len(ones) == len(others) and all(map(_is_same_part, ones, others, strict=True))
 
 
 def _is_same_part(one: Any, other: Any) -> bool:
@@ -96,7 +96,7 @@ def _is_same_part(one: Any, other: Any) -> bool:
     arrays = [keras.ops.convert_to_numpy(part) if keras.ops.is_tensor(part) else part for part in (one, other)]
     try:
         return bool(np.array_equal(*arrays))
-    except (TypeError, ValueError):  # as for sparse matrices
+    except TypeError, ValueError:  # as for sparse matrices
         return False
 
 

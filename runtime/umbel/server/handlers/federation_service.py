@@ -95,7 +95,7 @@ class FederationService:
     def turned_away(self) -> None:
         self._traffic.joins["unidentified"] += 1
 
-    def session(self, silo: str, inbound: AsyncIterator[pb.ClientMessage]) -> AsyncGenerator[pb.ServerMessage, None]:
+    def session(self, silo: str, inbound: AsyncIterator[pb.ClientMessage]) -> AsyncGenerator[pb.ServerMessage]:
         return self._new_session(silo).run(inbound)
 
     async def get_model(self, silo: str, request: pb.GetModelRequest) -> Broadcast:

@@ -82,7 +82,7 @@ class MemberSession(ABC):
     def _gave_up(self, failure: Failure) -> None:
         self._sessions.silos.gave_up(self._silo, failure)
 
-    async def run(self, inbound: AsyncIterator[pb.ClientMessage]) -> AsyncGenerator[pb.ServerMessage, None]:
+    async def run(self, inbound: AsyncIterator[pb.ClientMessage]) -> AsyncGenerator[pb.ServerMessage]:
         """Yields the messages for the client until the session ends."""
         version = await self._greet(inbound)
         if version is None:  # nothing has come, and the client may reconnect; or it has given up

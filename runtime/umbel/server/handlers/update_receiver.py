@@ -116,7 +116,7 @@ class UpdateReceiver:
                     return self._refuse(upload, header, fault)
                 self._uploads.completed(upload.silo, update)
                 return await self._count(upload, header, update)
-        except (NothingHeld, SpoolError):  # in both cases the silo begins again at the first byte
+        except NothingHeld, SpoolError:  # in both cases the silo begins again at the first byte
             return TRY_AGAIN
 
     async def _fill(

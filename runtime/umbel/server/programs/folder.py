@@ -49,7 +49,7 @@ class ProgramFolder:
             uid = content["uid"]
             saved = ProgramProgress(**content["saved"])
             self.saved_silos = content.get("silos", None if saved.answered else {})
-        except (ValueError, TypeError, KeyError):
+        except ValueError, TypeError, KeyError:
             raise StateLocked(
                 f"{self._file} is corrupt; empty its folder to start the job from the beginning"
             ) from None

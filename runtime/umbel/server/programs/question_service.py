@@ -67,7 +67,7 @@ class QuestionService:
     def unreadable(self, silo: str, *, cut_off: bool = False) -> None:
         self._traffic.refused["MALFORMED"] += not cut_off
 
-    def session(self, silo: str, inbound: AsyncIterator[pb.ClientMessage]) -> AsyncGenerator[pb.ServerMessage, None]:
+    def session(self, silo: str, inbound: AsyncIterator[pb.ClientMessage]) -> AsyncGenerator[pb.ServerMessage]:
         return self._new_session(silo).run(inbound)
 
     async def get_model(self, silo: str, request: pb.GetModelRequest) -> Broadcast:

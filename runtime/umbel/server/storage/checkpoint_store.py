@@ -354,7 +354,7 @@ def _body_of(path: Path) -> dict[str, Any] | None:
     try:
         body = json.loads((path / STATE).read_bytes())
         seal = body.pop("seal")
-    except (FileNotFoundError, NotADirectoryError, ValueError, KeyError, AttributeError, TypeError):
+    except FileNotFoundError, NotADirectoryError, ValueError, KeyError, AttributeError, TypeError:
         return None
     return body if seal == _seal(body) else None
 

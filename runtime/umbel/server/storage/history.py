@@ -92,6 +92,6 @@ def _key(record: Mapping[str, Any]) -> tuple[Any, ...]:
 def _is_complete(line: bytes) -> bool:
     try:
         _key(json.loads(line))
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return False
     return line.endswith(b"\n")

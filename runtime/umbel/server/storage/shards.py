@@ -56,7 +56,7 @@ def read_index(path: Path) -> ShardIndex:
         index = json.loads(path.read_bytes())
         files = dict(index["weight_map"])
         metadata = dict(index.get("metadata") or {})
-    except (ValueError, KeyError, TypeError, RecursionError):
+    except ValueError, KeyError, TypeError, RecursionError:
         files = {}
         metadata = {}
     if not files or not all(isinstance(file, str) for file in files.values()):

@@ -87,7 +87,7 @@ def read_arrays(path: Path, *, mapped: bool = False) -> dict[str, Array]:
 def digest_of(path: Path, algorithm: str = "sha256") -> str:
     """Returns the hexadecimal digest of a file. Raises OSError."""
     with path.open("rb") as file:
-        return hashlib.file_digest(file, DIGESTS[algorithm]).hexdigest()
+        return str(hashlib.file_digest(file, DIGESTS[algorithm]).hexdigest())
 
 
 def _write(path: Path, pieces: Iterable[memoryview], algorithm: str) -> str:

@@ -191,7 +191,7 @@ def read_saved(folder: Path) -> dict[str, Any]:
     """Returns the content of `FILE`. Without a readable file, the counts and the handover start anew."""
     try:
         saved = json.loads((folder / FILE).read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return {}
     return saved if isinstance(saved, dict) else {}
 

@@ -72,7 +72,7 @@ class LogThreshold:
     def _read_file(self) -> str:
         try:
             level = self.file.read_text().strip() if self.file else ""
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return ""
         return level if level in log_levels.LEVELS else ""
 

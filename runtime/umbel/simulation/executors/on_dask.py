@@ -65,7 +65,7 @@ class OnDask(RemoteClients):
     def close(self) -> None:
         self._cluster.close()
 
-    def each(self, method: str, works: Iterable[TaskBatch]) -> Generator[tuple[TaskBatch, Any], None, None]:
+    def each(self, method: str, works: Iterable[TaskBatch]) -> Generator[tuple[TaskBatch, Any]]:
         coming = iter(works)
         given: Given = deque()
         try:

@@ -65,7 +65,7 @@ class RemoteClients(Clients):
         return self.each("evaluate", works)
 
     @abstractmethod
-    def each(self, method: str, works: Iterable[TaskBatch]) -> Generator[tuple[TaskBatch, Any], None, None]:
+    def each(self, method: str, works: Iterable[TaskBatch]) -> Generator[tuple[TaskBatch, Any]]:
         """Yields each batch with its answer, in order, while the processes already work on later batches.
 
         Args:

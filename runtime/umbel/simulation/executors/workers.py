@@ -80,7 +80,7 @@ class WorkerProcess:
         self.busy = False
         try:
             self.answers.append(self._connection.recv())
-        except (EOFError, ConnectionResetError):
+        except EOFError, ConnectionResetError:
             self._ended()
 
     def relay(self, request: bytes) -> bytes:
@@ -89,7 +89,7 @@ class WorkerProcess:
         try:
             self._connection.send_bytes(request)
             answer = self._connection.recv_bytes()
-        except (BrokenPipeError, EOFError, ConnectionResetError):
+        except BrokenPipeError, EOFError, ConnectionResetError:
             self._ended()
         self.busy = False
         return answer
@@ -131,7 +131,7 @@ class Workers(RemoteClients):
         for worker in self._workers:
             worker.close()
 
-    def each(self, method: str, works: Iterable[TaskBatch]) -> Generator[tuple[TaskBatch, Any], None, None]:
+    def each(self, method: str, works: Iterable[TaskBatch]) -> Generator[tuple[TaskBatch, Any]]:
         self._forget()  # a round that was abandoned may have left work
         given: deque[tuple[TaskBatch, WorkerProcess]] = deque()
         most = WAITING * len(self._workers)

@@ -8,6 +8,8 @@ from contextlib import aclosing
 from functools import partial
 from typing import Any
 
+from google.protobuf.message import Message
+
 from umbel.common.contracts.pinned_keys import NOT_PINNED
 from umbel.wire import address, frames, identity, pki
 from umbel.wire import umbel_pb2 as pb
@@ -15,7 +17,7 @@ from umbel.wire.credentials import Credentials
 from umbel.wire.grpc import credentials as grpc_credentials
 from umbel.wire.grpc import keepalive as grpc_keepalive
 from umbel.wire.grpc.connection import SERVICE
-from umbel.wire.reading import Received, read
+from umbel.wire.reading import read
 from umbel.wire.transport import Bytes, Limits, Refusal, Service
 
 import grpc  # isort: skip  (after grpc_credentials, which sets a variable for it)
@@ -181,7 +183,7 @@ class GrpcListener:
             raise
 
 
-def _reader(kind: type[Received]) -> Callable[[bytes], Received]:
+def _reader[Received: Message](kind: type[Received]) -> Callable[[bytes], Received]:
     """Returns a parser that never raises. If it did, grpcio would not answer the call at all."""
     return partial(read, kind)
 

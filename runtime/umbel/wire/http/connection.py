@@ -7,7 +7,7 @@ import contextlib
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AbstractAsyncContextManager
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import quote
 
 import aiohttp
@@ -44,8 +44,6 @@ NO_HTTP = (
     "instead of https://, and otherwise check that the server trusts this client's certificate"
 )
 
-Result = TypeVar("Result")
-Answer = TypeVar("Answer", pb.Ack, pb.Held)
 Request = AbstractAsyncContextManager[aiohttp.ClientResponse]
 
 
@@ -128,7 +126,7 @@ class HttpConnection:
     async def session(self) -> HttpSession:
         return HttpSession(self)
 
-    async def _while_open(self, exchange: Awaitable[Result]) -> Result:
+    async def _while_open[Result](self, exchange: Awaitable[Result]) -> Result:
         """Awaits ``exchange``, but stops waiting when the connection is closed.
 
         aiohttp itself would leave the reader of a response waiting forever.
@@ -189,7 +187,7 @@ class HttpConnection:
     async def put_evaluation(self, report: pb.Evaluation) -> pb.Ack:
         return await self._while_open(self._post("evaluations", report, pb.Ack))
 
-    async def _post(self, path: str, message: Message, answer: type[Answer]) -> Answer:
+    async def _post[Answer: (pb.Ack, pb.Held)](self, path: str, message: Message, answer: type[Answer]) -> Answer:
         async with self.request("POST", path, SHORT, message) as response:
             return answer.FromString(await (await checked(response)).read())
 

@@ -245,7 +245,7 @@ def _announced(request: web.BaseRequest) -> pb.UpdateHeader | None:
         return None
     try:
         return pb.UpdateHeader.FromString(base64.b64decode(request.headers[UPDATE], validate=True))
-    except (ValueError, DecodeError):
+    except ValueError, DecodeError:
         raise Refusal("INVALID_ARGUMENT", f"{UPDATE} must be the base64-encoded UpdateHeader of the body") from None
 
 
@@ -257,7 +257,7 @@ async def _pieces(request: web.BaseRequest) -> AsyncIterator[bytes]:
             async with asyncio.timeout(http_model.STALL_SECONDS):
                 piece = await request.content.readany()
             yield piece
-    except (OSError, web.RequestPayloadError):
+    except OSError, web.RequestPayloadError:
         return
 
 

@@ -21,7 +21,7 @@ MAX_UNREAD = 64  # messages from the client
 MAX_EACH = 128  # sessions of one silo; those of lost clients stay open for a while
 
 Key = tuple[str, str]  # a silo, and the name that it gave its session
-OpenSession = Callable[[AsyncIterator[pb.ClientMessage]], AsyncGenerator[pb.ServerMessage, None]]
+OpenSession = Callable[[AsyncIterator[pb.ClientMessage]], AsyncGenerator[pb.ServerMessage]]
 
 
 class ServerSession:

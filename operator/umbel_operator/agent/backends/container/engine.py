@@ -75,7 +75,7 @@ def ask_abilities(program: str) -> Abilities:
         return Abilities("apptainer", rootless=True)
     try:
         return _read_abilities(program, json.loads(_call(program, "info", "--format={{json .}}")))
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         raise UnusableEngine(f"`{program} info` returned output that matches neither podman nor Docker") from None
 
 
@@ -118,7 +118,7 @@ def read_image_variables(spec: ContainerSpec, engine: Abilities) -> dict[str, st
     answer = _call(spec.program, "image", "inspect", "--format={{json .Config.Env}}", "--", spec.image)
     try:
         return {name: value for name, _, value in (line.partition("=") for line in json.loads(answer) or ())}
-    except (ValueError, TypeError, AttributeError):
+    except ValueError, TypeError, AttributeError:
         return None
 
 

@@ -73,7 +73,7 @@ def _call_nvidia_smi(*arguments: str) -> str:
     command = ["nvidia-smi", *arguments]
     try:
         return subprocess.run(command, capture_output=True, text=True, check=True, timeout=ANSWER_SECONDS).stdout
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return ""
 
 
@@ -118,7 +118,7 @@ def _read_claim(folder: Path) -> Gpus:
         return {}  # the trial's command is gone, as after a reboot
     try:
         return dict(json.loads((folder / CLAIMED_GPUS).read_text()))
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return {}
 
 

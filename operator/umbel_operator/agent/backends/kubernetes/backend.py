@@ -9,7 +9,7 @@ import os
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 from umbel.status import reasons
 from umbel_operator import kube
@@ -52,8 +52,6 @@ KINDS = {kind.kind: kind for kind in (kube.DEPLOYMENT, kube.SECRET, kube.NETWORK
 
 AGENTS = "app.kubernetes.io/name=umbel-agent"
 REFUSED_BY_POLICY = (400, 403, 422)  # the statuses with which admission refuses an object
-
-T = TypeVar("T")
 
 
 class KubernetesBackend:
@@ -395,7 +393,7 @@ def _client_of(labels: dict[str, str]) -> str:
     return labels.get(CLIENT) or labels.get(SNAPSHOT_OF, "")
 
 
-async def _translated(call: Awaitable[T]) -> T:
+async def _translated[T](call: Awaitable[T]) -> T:
     """Translates the API server's errors for the hub. The original error is written to the agent's log."""
     try:
         return await call
@@ -433,7 +431,7 @@ async def count_trial_pods(api: kube.Kube, namespace: str, silo: str) -> int:
     return sum((pod.get("status") or {}).get("phase") not in ("Succeeded", "Failed") for pod in pods)
 
 
-async def _gather(calls: list[Coroutine[Any, Any, T]]) -> list[T]:
+async def _gather[T](calls: list[Coroutine[Any, Any, T]]) -> list[T]:
     """Runs the calls concurrently. The first error cancels the others and is raised."""
     tasks = [asyncio.ensure_future(call) for call in calls]
     try:

@@ -278,7 +278,7 @@ def server_of(deployment: Mapping[str, Any]) -> ServerAddress | None:
     """Returns the server that a Deployment was made for."""
     try:
         url, name = json.loads(deployment["metadata"]["annotations"][SERVER])
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return None
     return ServerAddress(url, name)
 

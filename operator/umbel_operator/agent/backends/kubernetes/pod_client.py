@@ -129,7 +129,7 @@ class PodClient:
         secret = self._find_own(self._objects.secrets)
         try:
             return identity.load_key(base64.b64decode(((secret or {}).get("data") or {})["tls.key"]))
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             return None
 
     @property

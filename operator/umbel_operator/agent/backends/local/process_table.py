@@ -40,7 +40,7 @@ def parse(stat: str) -> ProcessEntry | None:
             session=int(fields[3]),
             start=int(fields[19]),
         )
-    except (IndexError, ValueError):
+    except IndexError, ValueError:
         return None
 
 
@@ -48,7 +48,7 @@ def entry(pid: int) -> ProcessEntry | None:
     """Returns None if there is no such process, or if it is a zombie."""
     try:
         process = parse((PROC / str(pid) / "stat").read_text())
-    except (OSError, UnicodeDecodeError):
+    except OSError, UnicodeDecodeError:
         return None
     return process if process is not None and process.state not in DEAD else None
 
@@ -112,7 +112,7 @@ def _sent_by_descriptor(process: ProcessEntry, number: signal.Signals) -> bool:
         handle = os.pidfd_open(process.pid)
     except ProcessLookupError:
         raise
-    except (OSError, AttributeError):  # before Linux 5.3, or with a Python from conda, which lacks the function
+    except OSError, AttributeError:  # before Linux 5.3, or with a Python from conda, which lacks the function
         return False
     try:
         if is_alive(process):

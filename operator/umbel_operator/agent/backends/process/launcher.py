@@ -174,5 +174,5 @@ def _read_exit(folder: Path) -> Exit | None:
     try:
         path = folder / EXIT
         return Exit(int(path.read_text()), path.stat().st_mtime)
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return None

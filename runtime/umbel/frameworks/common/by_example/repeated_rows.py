@@ -24,7 +24,7 @@ def refuse_repeated_rows(dataset: Any, indices: Sequence[Any]) -> None:
         return
     try:
         row_ids = _row_ids(dataset, {})[np.asarray(indices)]
-    except (TypeError, ValueError, IndexError):  # the keys of a dataset need not be positions
+    except TypeError, ValueError, IndexError:  # the keys of a dataset need not be positions
         return
     max_copies = np.unique(row_ids, return_counts=True)[1].max(initial=0)
     if max_copies > 1:

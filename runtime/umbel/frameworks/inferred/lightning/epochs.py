@@ -159,7 +159,7 @@ class Epochs:
         before = optimizer_state.position(scheduler)
         try:
             module.lr_scheduler_step(scheduler, None)
-        except (AttributeError, LookupError, TypeError):
+        except AttributeError, LookupError, TypeError:
             self.hook_failed = True
             if optimizer_state.position(scheduler) == before:
                 scheduler.step()

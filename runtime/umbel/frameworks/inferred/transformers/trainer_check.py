@@ -43,7 +43,7 @@ def until_round_is_needed(ctx: Context) -> Iterator[None]:
         yield
     except (ReturnError, Unsupported) as error:
         raise Unsupported(str(error)) from None
-    except (_NeedsRound, Exception):
+    except _NeedsRound, Exception:
         return
     finally:
         object.__setattr__(ctx, "__class__", Context)

@@ -281,7 +281,7 @@ def _at_least_float32(tensor: Tensor) -> torch.dtype:
 def _refuse_on_failure(layer: str) -> Iterator[None]:
     try:
         yield
-    except (Unsupported, torch.cuda.OutOfMemoryError):
+    except Unsupported, torch.cuda.OutOfMemoryError:
         raise
     except (RuntimeError, TypeError, ValueError) as error:
         raise refusal(refusals.NO_GRADIENTS, layer) from error

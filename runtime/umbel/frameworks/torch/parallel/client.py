@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 from statistics import fmean
-from typing import TYPE_CHECKING, Any, Literal, Self, TypeAlias
+from typing import TYPE_CHECKING, Any, Literal, Self
 from weakref import WeakSet
 
 import numpy as np
@@ -36,7 +36,7 @@ from umbel.sdk.seeding import seed_globals
 if TYPE_CHECKING:  # FSDP is slow to import, and most clients have one rank
     from umbel.frameworks.torch.parallel.rank_group import RankGroup
 
-Parallel: TypeAlias = Literal["ddp", "fsdp"] | Callable[[torch.nn.Module, Context], object]
+type Parallel = Literal["ddp", "fsdp"] | Callable[[torch.nn.Module, Context], object]
 
 KEPT_OPTIMIZER = (
     "with `parallel`, Umbel cannot store an optimizer from round to round; create a new optimizer in `train`, which "

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 from unit.operator.agent.bench import FINAL, PROCESS, Bench, Machine, Queue
@@ -20,8 +20,6 @@ SHORT = {"images": ["*"], "requireDigest": False, "maxSeconds": 40_000, **UNASKE
 BRIEF: dict[str, Any] = {"activeDeadlineSeconds": 60}  # the deadline that the job declares
 POLICY = site_file(policy=SHORT).policy
 USED_UP = ("False", "TimeUsedUp")
-
-B = TypeVar("B", bound=Bench)
 
 
 @pytest.mark.parametrize(
@@ -42,7 +40,7 @@ def test_the_client_may_use_its_last_second() -> None:
     assert within_time_limit(client(desiredState="Finished"), allowed, POLICY, 0.0, 9e9).allowed
 
 
-def brief(bench: B) -> B:
+def brief[B: Bench](bench: B) -> B:
     """A client whose job declares a short duration."""
     bench.change(**BRIEF)
     return bench

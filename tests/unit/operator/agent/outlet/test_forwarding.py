@@ -121,8 +121,7 @@ class Capitals:
     async def close(self) -> None:
         self._listening.close()
         for writer in self._writers:
-            with contextlib.suppress(AttributeError):  # Python 3.11.2 cannot abort a TLS connection that has ended
-                writer.transport.abort()
+            writer.transport.abort()
             with contextlib.suppress(OSError, ssl.SSLError):
                 await writer.wait_closed()
 
