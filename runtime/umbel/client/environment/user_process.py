@@ -6,12 +6,15 @@ Every such process loads that code inside `prepared`. A safeguard belongs here, 
 from __future__ import annotations
 
 import contextlib
+import multiprocessing
 import os
+import sys
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from enum import Enum, auto
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from umbel.client.environment import breakpoints, gpu_sharing, gpus, workdir
 from umbel.client.reporting import notices
@@ -86,6 +89,7 @@ def prepared(process: UserProcess) -> Iterator[None]:
     """
     os.environ.update(variables(process.started_by))
     workdir.enter(*process.workdir)
+    _fork_workers_by_default()
     if process.started_by is StartedBy.SERVER:
         breakpoints.refuse()
     else:
@@ -99,3 +103,11 @@ def prepared(process: UserProcess) -> Iterator[None]:
             yield
     finally:
         process.check_gpus()
+
+
+def _fork_workers_by_default() -> None:
+    """Python's default on Linux, a fork server, would run a script again for a loader's workers, outside of the job and
+    without the safeguards of `prepared`. `set_start_method` would keep the user's code from choosing another method."""
+    if sys.platform == "linux":
+        default: Any = multiprocessing.context._default_context  # noqa: SLF001
+        default._default_context = multiprocessing.get_context("fork")  # noqa: SLF001
