@@ -1,5 +1,5 @@
 module umbel.dev/hack/tools/devices
 
-go 1.24
+go 1.27.0
 
-require google.golang.org/protobuf v1.36.11
+require google.golang.org/protobuf v1.36.12

@@ -11,10 +11,19 @@ import (
 	"github.com/cloudnativelabs/kube-router/v2/pkg/controllers/netpol"
 	"github.com/cloudnativelabs/kube-router/v2/pkg/healthcheck"
 	"github.com/cloudnativelabs/kube-router/v2/pkg/options"
+	"github.com/cloudnativelabs/kube-router/v2/pkg/svcip"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/clientcmd"
 )
+
+// watched implements netpol.Informers.
+type watched struct{ pods, namespaces, policies cache.SharedIndexInformer }
+
+func (it watched) Pods() cache.SharedIndexInformer            { return it.pods }
+func (it watched) Namespaces() cache.SharedIndexInformer      { return it.namespaces }
+func (it watched) NetworkPolicies() cache.SharedIndexInformer { return it.policies }
 
 func must[T any](value T, err error) T {
 	if err != nil {
@@ -26,11 +35,15 @@ func must[T any](value T, err error) T {
 func main() {
 	client := must(kubernetes.NewForConfig(must(clientcmd.BuildConfigFromFlags("", os.Args[1]))))
 	config := options.NewKubeRouterConfig()
-	config.EnableIPv4, config.HostnameOverride, config.ClusterIPCIDRs = true, os.Args[2], os.Args[3:]
+	config.EnableIPv4, config.HostnameOverride = true, os.Args[2]
+	services := must(svcip.NewValidator(svcip.Config{ClusterIPCIDRs: os.Args[3:], EnableIPv4: true}))
 
 	factory := informers.NewSharedInformerFactory(client, 0)
-	pods, namespaces := factory.Core().V1().Pods().Informer(), factory.Core().V1().Namespaces().Informer()
-	policies := factory.Networking().V1().NetworkPolicies().Informer()
+	objects := watched{
+		pods:       factory.Core().V1().Pods().Informer(),
+		namespaces: factory.Core().V1().Namespaces().Informer(),
+		policies:   factory.Networking().V1().NetworkPolicies().Informer(),
+	}
 	factory.Start(nil)
 	factory.WaitForCacheSync(nil)
 
@@ -38,10 +51,7 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	controller := must(netpol.NewNetworkPolicyController(client, config, pods, policies, namespaces, &sync.Mutex{}, tables, sets))
-	must(pods.AddEventHandler(controller.PodEventHandler))
-	must(namespaces.AddEventHandler(controller.NamespaceEventHandler))
-	must(policies.AddEventHandler(controller.NetworkPolicyEventHandler))
+	controller := must(netpol.NewNetworkPolicyController(client, config, objects, &sync.Mutex{}, nil, tables, sets, services, nil))
 
 	heartbeats, running := make(chan *healthcheck.ControllerHeartbeat), &sync.WaitGroup{}
 	running.Add(1)
