@@ -28,8 +28,9 @@ struct member {
     bool uid_only;           /* it waits for another job, so its next session asks only for the uid */
     bool offered;            /* `job` has only the uid from such a session */
     char logged[TEXT];       /* the last cause of an outage that it has logged */
-    /* The body of an upload. The model is trained where its data lie, and becomes the update there. */
-    float upload[(BEFORE_DATA + MODEL_BYTES + DIGEST_BYTES + PADDING) / 4];
+    /* The body of an upload. The model is trained where its data lie, and becomes the update there.
+       The cast is for C++, which does not add constants of different enumerations. */
+    float upload[((size_t)BEFORE_DATA + MODEL_BYTES + DIGEST_BYTES + PADDING) / 4];
     uint8_t model[MODEL_BYTES]; /* as it was received */
     char held[TEXT];  /* digest of `model`; empty: there is none */
     const char *out;  /* file for the final model */

@@ -47,7 +47,7 @@ static bool load_counts(struct state *state, const char *path) {
     return memcmp(checksum, bytes + length, DIGEST_BYTES) == 0;
 }
 
-static uint32_t count_of(const struct record *record) {
+static uint32_t participations_of(const struct record *record) {
     uint32_t count = 0;
     for (size_t i = 0; i < 4; i++) {
         count |= (uint32_t)record->participations[i] << (8 * i);
@@ -77,7 +77,7 @@ static bool merge_counts(struct state *state, const struct state *copy) {
             *record = *copied;
             state->jobs++;
         }
-        if (count_of(copied) > count_of(record)) {
+        if (participations_of(copied) > participations_of(record)) {
             memcpy(record->participations, copied->participations, sizeof record->participations);
         }
         record->finished |= copied->finished;
@@ -165,7 +165,7 @@ bool state_has_finished(const struct state *state, const char *uid) {
 
 uint32_t state_participations(const struct state *state, const char *uid) {
     const size_t index = find_job(state, uid);
-    return index < state->jobs ? count_of(&state->records[index]) : 0;
+    return index < state->jobs ? participations_of(&state->records[index]) : 0;
 }
 
 bool state_is_used_up(const struct state *state, size_t limit) {

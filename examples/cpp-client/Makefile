@@ -1,7 +1,7 @@
-# Needs a C and a C++17 compiler, and libcurl and OpenSSL with their headers.
+# Needs a C23 and a C++23 compiler, and libcurl and OpenSSL with their headers.
 CORE = ../c-client
 CXXFLAGS ?= -O2 -g
-override CXXFLAGS += -std=c++17 -Wall -Wextra -Werror -I$(CORE)
+override CXXFLAGS += -std=c++23 -Wall -Wextra -Werror -I$(CORE)
 OBJECTS = $(addprefix $(CORE)/, member.o training.o transfers.o session.o reading.o writing.o layout.o protobuf.o \
           http.o xxh3.o softmax.o data.o device.o waiting.o certificate.o state.o files.o)
 

@@ -1,7 +1,10 @@
 // A device in C++: it takes part with the digits that it reads from standard input.
 #include "umbel.hpp"
 
+#include <cstdint>
 #include <iostream>
+#include <utility>
+#include <vector>
 
 static std::vector<umbel::Example> read(std::istream &from) {
     const std::runtime_error odd("the input has a line that is not a digit and 64 pixels from 0 to 16");
@@ -33,10 +36,11 @@ int main(int count, char **words) {
         return 2;
     }
     try {
-        umbel::Client client({words[1], words[2], words[3], words[4]}, read(std::cin));
+        umbel::Client client({.server = words[1], .server_name = words[2], .tls = words[3], .out = words[4]},
+                             read(std::cin));
         const umbel::Outcome outcome = client.run();
         std::cout << (outcome == umbel::Outcome::complete ? "the job is complete\n" : "the job has failed\n");
-        return static_cast<int>(outcome);
+        return std::to_underlying(outcome);
     } catch (const std::runtime_error &error) {
         std::cerr << error.what() << '\n';
         return 2;

@@ -1,12 +1,12 @@
 // The client in ../c-client as a C++ class, which gets its examples from your program.
 #pragma once
 
-#include <algorithm>
+#include <cstddef>
 #include <memory>
+#include <span>
 #include <stdexcept>
 #include <string>
 #include <utility>
-#include <vector>
 
 extern "C" {
 #include "member.h"
@@ -29,7 +29,7 @@ struct Options {
 class Client {
   public:
     // Every fifth example is kept for the evaluation. Throws std::runtime_error.
-    Client(Options options, const std::vector<Example> &examples)
+    Client(Options options, std::span<const Example> examples)
         : options_(std::move(options)), certificate_(options_.tls + "/tls.crt"), member_(std::make_unique<member>()) {
         data &own = member_->data;
         if (examples.size() < HELD_OUT || examples.size() > MOST_EXAMPLES) {
@@ -62,7 +62,7 @@ class Client {
     Client &operator=(const Client &) = delete;
 
     // Take part until the job has ended.
-    Outcome run() { return static_cast<Outcome>(take_part(member_.get())); }
+    [[nodiscard]] Outcome run() { return static_cast<Outcome>(take_part(member_.get())); }
 
   private:
     Options options_;

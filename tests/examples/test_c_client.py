@@ -105,7 +105,7 @@ def test_its_reader_withstands_damaged_messages(program: Path, tmp_path: Path) -
     ]
     objects = [program.with_name(f"{name}.o") for name in ("protobuf", "reading", "layout")]
     fuzz, source = tmp_path / "fuzz", Path(__file__).with_name("c") / "fuzz.c"
-    subprocess.run(["cc", "-g", *SANITIZERS, "-I", program.parent, "-o", fuzz, source, *objects], check=True)
+    subprocess.run(["cc", "-g", *SANITIZERS, "-I", program.parent, "-o", fuzz, source, *objects, "-lm"], check=True)
     seed, count = (secrets.randbits(31), 1_000_000) if os.environ.get("UMBEL_TEST_RANDOM") else (1, 20_000)
     welcomed = [
         int(subprocess.check_output([fuzz, str(seed), str(count)], input=sample.SerializeToString()))
@@ -116,7 +116,7 @@ def test_its_reader_withstands_damaged_messages(program: Path, tmp_path: Path) -
 
 def test_misra_finds_only_the_listed_deviations() -> None:
     done = subprocess.run(["make", "misra"], cwd=EXAMPLE, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr
+    assert (done.returncode, done.stderr) == (0, "")  # findings across files do not change the exit status
 
 
 def test_a_device_in_cpp_trains_to_complete(program_in_cpp: Path, tmp_path: Path) -> None:
@@ -185,7 +185,7 @@ async def test_a_job_goes_on_whatever_happens_to_a_device(program: Path, tmp_pat
 def test_the_digest_of_data_of_any_length(program: Path) -> None:
     source = program.with_name("xxh3.c")
     library = source.with_suffix(".so")
-    subprocess.run(["cc", "-std=c11", "-shared", "-fPIC", "-o", library, source], check=True)
+    subprocess.run(["cc", "-std=c23", "-shared", "-fPIC", "-o", library, source], check=True)
     digest_of = ctypes.CDLL(str(library)).xxh3_128
     data = np.random.default_rng(0).bytes(5000)
     for length in (*range(1300), 2048, 2049, 5000):
