@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlsplit
 
+from umbel.common.files import exists
 from umbel.common.imports import without_collection
 from umbel.errors import UmbelError
 from umbel.manifest import document
@@ -82,7 +83,15 @@ class Access:
 def default_kubeconfig() -> tuple[Path, ...]:
     """Returns the files that kubectl would use: those in KUBECONFIG that exist, or the one in the home directory."""
     named = [Path(name).expanduser() for name in os.environ.get("KUBECONFIG", "").split(os.pathsep) if name]
-    return tuple(path for path in named if path.exists()) or tuple(named[:1]) or (Path.home() / ".kube/config",)
+    return tuple(path for path in named if may_exist(path)) or tuple(named[:1]) or (Path.home() / ".kube/config",)
+
+
+def may_exist(path: Path) -> bool:
+    """A kubeconfig that cannot be reached counts, since the next one may point to another cluster."""
+    try:
+        return exists(path)
+    except OSError:
+        return True
 
 
 def in_pod() -> bool:

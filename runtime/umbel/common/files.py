@@ -1,4 +1,4 @@
-"""Replaces files as a whole, and tells whether a file has been replaced.
+"""Replaces files as a whole, and tells whether a file is there or has been replaced.
 
 A reader finds the old content or the new content and never a part of it.
 
@@ -12,11 +12,14 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import stat
 from collections.abc import Iterator
+from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import BinaryIO
 
 FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+ABSENT = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
 
 
 @contextlib.contextmanager
@@ -80,6 +83,40 @@ def sync(path: Path) -> None:
         os.fsync(descriptor)
     finally:
         os.close(descriptor)
+
+
+def exists(path: Path) -> bool:
+    """Like `Path.exists`, but raises OSError if that cannot be told, as after an I/O error or without permission.
+
+    pathlib takes every error for absence. Use this function, `is_file`, `is_dir` and `matching` wherever absence makes
+    Umbel start anew, overwrite or delete something, skip a check, or leave out data.
+    """
+    return _mode(path) is not None
+
+
+def is_file(path: Path) -> bool:
+    """Like `Path.is_file`. Raises OSError; see `exists`."""
+    return stat.S_ISREG(_mode(path) or 0)
+
+
+def is_dir(path: Path) -> bool:
+    """Like `Path.is_dir`. Raises OSError; see `exists`."""
+    return stat.S_ISDIR(_mode(path) or 0)
+
+
+def matching(folder: Path, pattern: str) -> list[Path]:
+    """Like `Path.glob` with a pattern for the names in one folder, but sorted. Raises OSError; see `exists`."""
+    entries = folder.iterdir() if is_dir(folder) else ()
+    return sorted(entry for entry in entries if fnmatchcase(entry.name, pattern))
+
+
+def _mode(path: Path) -> int | None:
+    try:
+        return path.stat().st_mode
+    except OSError as error:
+        if error.errno in ABSENT:
+            return None
+        raise
 
 
 def stamp(path: Path) -> tuple[int, int, int] | None:

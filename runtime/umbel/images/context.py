@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from fnmatch import fnmatchcase
 from pathlib import Path
 
+from umbel.common.files import is_file
 from umbel.errors import CliError
 
 Parts = Sequence[str]  # of a path or a pattern
@@ -20,7 +21,7 @@ LISTED_RESULTS = re.compile(r"(?ms)^# Results of jobs\. `umbel build` writes.*?^
 def find_ignore_files(containerfile: Path) -> list[Path]:
     """Returns the ignore files of all builders, or else the one to create. A later file takes precedence."""
     names = [*IGNORE_FILES, *(containerfile.name + name for name in IGNORE_FILES)]
-    found = [path for path in map(containerfile.with_name, names) if path.is_file()]
+    found = [path for path in map(containerfile.with_name, names) if is_file(path)]
     return found or [containerfile.with_name(IGNORE_FILES[0])]
 
 
@@ -38,7 +39,7 @@ def parse_rules(text: str) -> list[Rule]:
 def read_rules(ignore: Path) -> list[Rule]:
     """Raises CliError for another encoding than UTF-8, in which a line would silently keep nothing out."""
     try:
-        text = ignore.read_text("utf-8-sig") if ignore.is_file() else ""
+        text = ignore.read_text("utf-8-sig") if is_file(ignore) else ""
     except UnicodeDecodeError:
         raise CliError(f"{ignore}: is not UTF-8 text; save it as UTF-8") from None
     return parse_rules(LISTED_RESULTS.sub("", text))

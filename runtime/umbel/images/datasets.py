@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
+from umbel.common import files
 from umbel.errors import CliError
 from umbel.images import allowlist
 from umbel.job import FederatedJob
@@ -36,7 +37,7 @@ class Datasets:
     @classmethod
     def find(cls, folder: Path, job: FederatedJob) -> Datasets:
         """Raises JobError or CliError if simulation.yaml cannot be read, since any file could then be a dataset."""
-        declared = (mapping(folder / FILE).get("data") if (folder / FILE).exists() else None) or {}
+        declared = (mapping(folder / FILE).get("data") if files.exists(folder / FILE) else None) or {}
         if not isinstance(declared, dict) or not all(isinstance(path, str) for path in declared.values()):
             raise CliError(f"{FILE}: data: expected one path per dataset; use the form data: {{NAME: PATH}}")
         paths = [os.path.expanduser(path) for path in declared.values()]

@@ -26,7 +26,7 @@ def write(folder: Path) -> Path:
     patterns are put in front of those of an existing ignore file. Raises OSError."""
     containerfile, ignored = (folder / name for name in FILES)
     patterns = _template(ignored)
-    own = ignored.read_bytes() if ignored.exists() else b""
+    own = ignored.read_bytes() if files.exists(ignored) else b""
     if IGNORE_HEADING not in own:
         files.replace(ignored, patterns + (b"\n" + own if own else b""))
     if not containerfile.exists():

@@ -141,7 +141,7 @@ def read_counts(path: Path) -> dict[str, int]:
     try:
         counts = json.loads(path.read_bytes())
     except FileNotFoundError:
-        if path.with_name(MARKER_FILE).exists():
+        if files.exists(path.with_name(MARKER_FILE)):
             raise ValueError("it is missing, although this device has counted tasks") from None
         return {}
     if not are_counts(counts):

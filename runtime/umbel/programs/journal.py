@@ -33,7 +33,7 @@ class ProgramJournal:
 
     def saved(self) -> dict[str, Any]:
         """Returns the state that was saved last; {} if there is none or it is damaged."""
-        content = self._state.read_bytes() if self._state.exists() else b""
+        content = self._state.read_bytes() if files.exists(self._state) else b""
         return unpack(content[16:]) if content[:16] == xxhash.xxh3_128_digest(content[16:]) else {}
 
     def save(self, state: bytes) -> None:

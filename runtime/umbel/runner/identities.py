@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from umbel.common import files
 from umbel.runner.directory import RunDirectory
 from umbel.wire import pki
 from umbel.wire.credentials import Credentials
@@ -36,7 +37,7 @@ class Identities:
         """Issue all certificates. Returns the Unix time at which they must be renewed."""
         directory = self.run.ca
         # If a run was killed between writing the two files, there is only one, and no certificate yet.
-        known = (directory / "ca.key").exists() and (directory / "ca.crt").exists()
+        known = files.exists(directory / "ca.key") and files.exists(directory / "ca.crt")
         ca = pki.Authority.load(directory) if known else pki.Authority.create(directory)
         server = pki.server_id(pki.TRUST_DOMAIN, self.namespace, self.job)
         ca.issue(self.run.server_tls, server, [self.server_name])

@@ -216,7 +216,7 @@ def _copy_model(run: RunDirectory, status: Status | None) -> bool:
     if run.facts.outcome != job_states.COMPLETE and not any(record.committed for record in records.read(run.history)):
         return False
     reported_model = [Path(status.model.path)] if status and status.model else []
-    candidates = [path for path in [*reported_model, *run.checkpoints()] if path.is_file()]
+    candidates = [path for path in [*reported_model, *run.checkpoints()] if files.is_file(path)]
     if not candidates or is_placeholder_file(candidates[0]):
         return False
     _copy(candidates[0], run.model)

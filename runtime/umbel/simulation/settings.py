@@ -18,6 +18,7 @@ from typing import Any
 import yaml
 from pydantic import ValidationError
 
+from umbel.common import files
 from umbel.common.contracts.gain_baselines import TrialMetrics
 from umbel.job import FederatedJob, JobError, resolve
 from umbel.manifest import strategies
@@ -156,7 +157,7 @@ class SimulationPlan:
 def read(folder: Path) -> dict[str, Any]:
     """Read the settings beside a manifest; {} if there are none. Raises JobError."""
     file = folder / FILE
-    file_settings = mapping(file) if file.exists() else {}
+    file_settings = mapping(file) if files.exists(file) else {}
     device = file_settings.get("device")
     if isinstance(device, dict) and isinstance(device.get("trace"), str):
         device["trace"] = str(folder / Path(device["trace"]).expanduser())

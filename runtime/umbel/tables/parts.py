@@ -10,6 +10,7 @@ from typing import NamedTuple
 from urllib.parse import unquote
 
 from umbel.common.contracts.analysis_trial_result import MAYBE_COPIES, NOT_READ
+from umbel.common.files import exists, is_dir, is_file
 from umbel.tables.errors import TableError
 from umbel.tables.settings import TableSettings
 
@@ -50,7 +51,7 @@ def find_parts(folder: Path, settings: TableSettings) -> Parts:
     """Returns the files of a folder and its partitions that could be parts; see `is_one_table`."""
     files = [entry for entry in _list_entries(folder) if not _is_hidden(entry) and not entry.is_dir()]
     # Hive leaves an empty file for a task without rows.
-    bare = {file for file in files if not file.suffix and file.is_file() and file.stat().st_size}
+    bare = {file for file in files if not file.suffix and is_file(file) and file.stat().st_size}
     parquet = {file for file in files if file.suffix.lower() == ".parquet"}
     bare_parquet = set(filter(_starts_as_parquet, bare))
     text = {file for file in files if file.suffix.lower() in TEXT_SUFFIXES or _is_packed_text(file)}
@@ -71,7 +72,7 @@ def check_layout(folder: Path, *, has_parts: bool) -> None:
     if names & {".hoodie", ".hoodie_partition_metadata"}:
         fault = "the files of a Hudi table can hold several versions of a row; export it as Parquet"
         raise TableError("TableAmbiguous", fault)
-    if has_parts and (folder / "_temporary").exists() and not (folder / "_SUCCESS").exists():
+    if has_parts and exists(folder / "_temporary") and not (folder / "_SUCCESS").exists():
         fault = "it has _temporary and no _SUCCESS, so its writer has not finished, and parts can be missing"
         raise TableError("TableUnreadable", f"{fault}; wait for the export, or repeat it")
 
@@ -82,7 +83,7 @@ def check_subfolders(given: Path, table: Path) -> None:
     if not (table.is_dir() or is_only_part):
         return
     folder = table.parent if is_only_part else table
-    subfolders = sorted(entry for entry in _list_entries(folder) if entry.is_dir() and _holds_table(entry))
+    subfolders = sorted(entry for entry in _list_entries(folder) if _holds_table(entry))
     if subfolders:
         remedy = "move them beside the other parts, or begin the subfolder's name with _ to leave them out"
         fault = f"the tables in {_list_names(subfolders, folder)} would be left out"
@@ -90,7 +91,7 @@ def check_subfolders(given: Path, table: Path) -> None:
 
 
 def _holds_table(subfolder: Path) -> bool:
-    if _is_hidden(subfolder):
+    if _is_hidden(subfolder) or not is_dir(subfolder):
         return False
     for _, folders, files in os.walk(subfolder):
         folders[:] = [name for name in folders if not _is_hidden(Path(name))]
@@ -101,7 +102,7 @@ def _holds_table(subfolder: Path) -> bool:
 
 def is_one_table(folder: Path, parts: Parts, settings: TableSettings) -> bool:
     """Whether the site or the names say that these are parts. Other files could be versions of the same rows."""
-    if parts.files and (folder / "_delta_log").exists():
+    if parts.files and exists(folder / "_delta_log"):
         raise TableError("TableAmbiguous", "the files of a Delta table can hold deleted rows; export it as Parquet")
     formats = ("parquet",) if parts.is_parquet else TEXT_FORMATS
     is_declared = settings.format in formats or folder.suffix[1:] in formats
@@ -158,13 +159,11 @@ def unlike_parts(first: Path, other: Path, what: str) -> TableError:
 def _list_entries(folder: Path) -> Iterator[Path]:
     """Yields the files and the other subfolders of a folder and its partitions."""
     entries = list(folder.iterdir())
-    named_like_partitions = [
-        entry for entry in entries if "=" in entry.name and entry.name[0] != "." and entry.is_dir()
-    ]
+    named_like_partitions = [entry for entry in entries if "=" in entry.name and entry.name[0] != "." and is_dir(entry)]
     # Spark reads `_year=2020`, since a column's name can begin so. Beside visible partitions, it would be a copy.
     partitions = {entry for entry in named_like_partitions if not _is_hidden(entry)} or set(named_like_partitions)
     for entry in entries:
-        if entry in partitions or (partitions and entry.name == NULL_PARTITION and entry.is_dir()):
+        if entry in partitions or (partitions and entry.name == NULL_PARTITION and is_dir(entry)):
             yield from _list_entries(entry)
         else:
             yield entry

@@ -18,7 +18,7 @@ import xxhash
 
 from umbel.common.contracts.analysis_trial_result import list_table_warnings
 from umbel.common.contracts.snapshot_types import find_snapshot_types
-from umbel.common.files import stamp, write_private
+from umbel.common.files import exists, stamp, write_private
 from umbel.manifest.expressions import columns_in, parse_expression
 from umbel.sdk.questions import QuestionContext
 from umbel.tables.archives import is_archive
@@ -276,7 +276,7 @@ def table_of(ctx: QuestionContext) -> Table:
 def kept_digest(state: Path) -> str | None:
     """Returns the digest of the table with which a silo began the job, or None if it has not read one yet."""
     file = state / DIGEST_FILE
-    return file.read_text() if file.exists() else None
+    return file.read_text() if exists(file) else None
 
 
 def file_at(path: Path, settings: TableSettings) -> Path:

@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from umbel.common.files import replace, write_private
+from umbel.common.files import exists, replace, write_private
 from umbel.wire.credentials import Credentials
 
 Host = str | IPv4Address | IPv6Address  # text is always a DNS name
@@ -146,7 +146,7 @@ class Authority:
         bundle."""
         directory.mkdir(parents=True, exist_ok=True, mode=0o700)
         trusted = directory / "ca.crt"
-        authority = cls.generate(trusted.read_bytes() if trusted.exists() else b"")
+        authority = cls.generate(trusted.read_bytes() if exists(trusted) else b"")
         write_private(directory / "ca.key", authority.key_pem)
         replace(trusted, authority.bundle, mode=0o644)
         return authority
@@ -197,7 +197,7 @@ class Authority:
         """
         directory.mkdir(parents=True, exist_ok=True, mode=0o700)
         key_file = directory / "tls.key"
-        if key_file.exists():
+        if exists(key_file):
             key = _load_key(key_file)
         else:
             key = ec.generate_private_key(ec.SECP256R1())

@@ -13,6 +13,7 @@ from collections.abc import Collection
 from http import HTTPStatus
 from pathlib import Path
 
+from umbel.common import files
 from umbel_operator import kube
 from umbel_operator.agent.audit import entries
 from umbel_operator.agent.backends.base import Backend
@@ -43,7 +44,7 @@ def usual_timeout(site: SiteFile) -> float:
 async def stop_local_clients(state_dir: Path, site: SiteFile, names: Collection[str], deadline: float) -> list[str]:
     """Waits for the agent to stop the clients, and takes its place while none runs. Raises BackendError or OSError."""
     directory = StateDirectory(state_dir)
-    if not (directory.path / "clients").is_dir():
+    if not files.is_dir(directory.path / "clients"):
         return []
     backend = local_backend(site, directory)
     # Another user, also root, has another engine and another queue, and must not run what the agent's files name.

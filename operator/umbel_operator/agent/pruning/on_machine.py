@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
 
+from umbel.common import files
 from umbel_operator.agent.audit import entries
 from umbel_operator.agent.audit.chain import Entry
 from umbel_operator.agent.backends.container import engine
@@ -45,7 +46,7 @@ def find_folders(state: StateDirectory, hubs: Sequence[HubUsage], recorded: Sequ
     deleted_at = deletion_times(recorded)
     candidates = []
     deleted = []
-    for content in state.all() if (state.path / "clients").exists() else ():
+    for content in state.all() if files.exists(state.path / "clients") else ():
         if content.fault is not None:
             raise content.fault
         folder, owner = content.folder, content.owner
@@ -102,7 +103,7 @@ def _prune_folder(folder: Path) -> None:
             shutil.rmtree(path)
         else:
             path.unlink()
-    if any((folder / STATE).glob("*")):
+    if files.matching(folder / STATE, "*"):
         directory.write(folder / PRUNED, "")
     else:
         directory.remove_all(folder)

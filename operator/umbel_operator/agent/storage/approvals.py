@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
-from umbel.common.files import stamp, write_private
+from umbel.common.files import exists, stamp, write_private
 from umbel_operator import kube
 from umbel_operator.agent.storage.locks import locked
 from umbel_operator.agent.storage.reserve import DiskReserve
@@ -191,7 +191,7 @@ def as_owner(folder: Path) -> Iterator[None]:
     An administrator may answer as root, and the agent's own user has to read the answers. Whoever has taken over the
     agent could put a link there, and root would write to wherever it leads.
     """
-    if os.geteuid() != 0 or not folder.exists():
+    if os.geteuid() != 0 or not exists(folder):
         yield
         return
     owner = folder.stat()

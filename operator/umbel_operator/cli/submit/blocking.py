@@ -13,7 +13,7 @@ from pathlib import Path
 from umbel.errors import CliError
 from umbel_operator.cli.hub_labels import find_hub_labels
 from umbel_operator.kube import ApiError, Kube
-from umbel_operator.kube.kubeconfig import AccessError, default_kubeconfig, in_pod
+from umbel_operator.kube.kubeconfig import AccessError, default_kubeconfig, in_pod, may_exist
 
 
 class BlockingHub:
@@ -23,7 +23,7 @@ class BlockingHub:
         self._paths = (kubeconfig,) if kubeconfig else default_kubeconfig()
         self._context = context
         self.kubeconfig = kubeconfig
-        self._in_pod = not (kubeconfig or context or self._paths[0].exists()) and in_pod()
+        self._in_pod = not (kubeconfig or context or may_exist(self._paths[0])) and in_pod()
 
     def call[Result](self, work: Callable[[Kube], Awaitable[Result]]) -> Result:
         """Runs ``work`` in a thread with its own event loop. Ctrl-C cancels it, and is raised once it has cleaned up.

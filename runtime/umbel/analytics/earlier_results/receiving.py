@@ -15,7 +15,7 @@ import numpy as np
 
 from umbel.analytics.models.prediction import build_predictor
 from umbel.analytics.rows import analysis_of, check_array
-from umbel.common.files import write_private
+from umbel.common.files import exists, write_private
 from umbel.manifest.earlier_steps import all_results
 from umbel.manifest.expressions import EarlierResult
 from umbel.sdk.questions import QuestionContext, Refusal, question, questions_of
@@ -65,7 +65,7 @@ def _check_unchanged(ctx: QuestionContext, result: EarlierResult, value: Any) ->
             # The file keeps the first value across restarts.
             key = hashlib.sha256(json.dumps([ctx.analysis, str(result)], sort_keys=True).encode()).hexdigest()
             file = ctx.state_dir / f"result-{key[:32]}"
-            if not file.exists():
+            if not exists(file):
                 write_private(file, received.encode())
             first = file.read_text()
         ctx.cache[result] = first

@@ -52,7 +52,7 @@ BLUR_FILE = "blur-secret"
 def _load_blur(path: Path) -> Blur:
     """Returns the blur of this silo's gains. Its secret is made at the first start. Raises CodeFault."""
     try:
-        if not path.exists() or path.stat().st_size != SECRET_BYTES:
+        if not files.exists(path) or path.stat().st_size != SECRET_BYTES:
             files.replace(path, Blur().secret, mode=0o600, durable=True)
         return Blur(path.read_bytes())
     except OSError as error:
@@ -283,7 +283,7 @@ def as_frames(blocks: Callable[[], Iterator[Words]]) -> Iterator[memoryview]:
 def _take_over(path: Path) -> None:
     """Copies the journal of the job that this one continues, where the first model may have been summed already."""
     earlier = EarlierJob.from_environment()
-    if earlier is not None and not path.exists() and (earlier.state / path.name).exists():
+    if earlier is not None and not files.exists(path) and files.exists(earlier.state / path.name):
         files.replace(path, (earlier.state / path.name).read_bytes(), durable=True)
 
 

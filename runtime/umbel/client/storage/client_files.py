@@ -37,7 +37,7 @@ CONTINUED = "continued"  # exists once the state of an earlier job has been take
 
 def _state_files(directory: Path) -> Iterator[tuple[Path, str]]:
     """Yields each file with its generation, or with "pending"."""
-    for path in sorted(directory.iterdir() if directory.exists() else ()):
+    for path in sorted(directory.iterdir() if files.exists(directory) else ()):
         match = re.fullmatch(r"private-(\d{6,}|pending)\.safetensors", path.name)
         if match:
             yield path, match[1]
@@ -105,7 +105,7 @@ class ClientFiles:
         self._unchecked: set[str] = set()  # the digests of files that were found here, until their first use
         remove_unfinished(directory)
         earlier = EarlierJob.from_environment()
-        if earlier is not None and not (directory / CONTINUED).exists():
+        if earlier is not None and not files.exists(directory / CONTINUED):
             self._take_over(earlier)
         for path, generation in _state_files(directory):
             self._register_file(path, generation)
@@ -119,7 +119,7 @@ class ClientFiles:
             metadata |= {"job_uid": self._uid, "task": "earlier"}
             write_tensors(self.directory / path.name, _read_state(path), metadata)
             folder = _script_checkpoint(path)
-            if folder and folder.exists():
+            if folder and files.exists(folder):
                 checkpoints.copy(folder, self.directory / checkpoints.FOLDER)
         self.best_personal.take_over(earlier)
         files.replace(self.directory / CONTINUED, earlier.uid.encode(), durable=True)

@@ -111,7 +111,7 @@ class JobLedger:
 
     def require_no_job_folder(self) -> None:
         """Raises CliError if the open job has a state that a client without --jobs would not find."""
-        if self._current is not None and _has_job_state(self._folder_of(self._current)):
+        if self._current is not None and _read(self._folder_of(self._current), _has_job_state):
             raise CliError(f"--state {self._state} has an unfinished job that began with --jobs; keep that option")
 
     def charge(self, uid: str) -> None:
@@ -176,10 +176,10 @@ class JobLedger:
     def _load(self) -> None:
         """Reads the counts from all files. If they disagree, the higher count holds."""
         state = self._state
-        if any((state / name).exists() for name in C_CLIENT_FILES):
+        if any(_read(state / name, files.exists) for name in C_CLIENT_FILES):
             raise CliError(f"--state {state} has the counts of the client in C; keep using that client on this device")
         participations = _read(state / participation_count.FILE, participation_count.read_counts)
-        if any((state / name).exists() for name in (FILE, FOLDER, count_copies.FILE)):
+        if any(_read(state / name, files.exists) for name in (FILE, FOLDER, count_copies.FILE)):
             self._jobs, self._current = _read(state / FILE, lambda path: _parse(path.read_bytes()))
         else:
             self._start(list(participations))
@@ -188,7 +188,7 @@ class JobLedger:
             if set(jobs) != set(self._jobs):
                 self._save(jobs, self._current if jobs[-1] in self._jobs else jobs[-1])
             self.copies.raise_to({uid: {participation_count.COPY_NAME: participations.get(uid, 0)} for uid in jobs})
-        if self._current is not None and not self._folder_of(self._current).is_dir():
+        if self._current is not None and not _read(self._folder_of(self._current), files.is_dir):
             self._current = None  # its budget was lost with the folder
         if self._current is not None:
             spent = _read(self._state_of(self._current) / stored_budget.FILE, stored_budget.read_spent)
@@ -199,7 +199,7 @@ class JobLedger:
         """Creates the ledger. The jobs that have left a trace in the folder under an earlier release count too."""
         finished = final_job(self._state)
         latest = data_history.last_job(self._state) or (bounded_jobs[-1] if bounded_jobs else finished)
-        if latest is None and (self._state / stored_budget.FILE).exists():
+        if latest is None and _read(self._state / stored_budget.FILE, files.exists):
             latest = UNKNOWN_JOB
         jobs = [uid for uid in dict.fromkeys([finished, *bounded_jobs, latest]) if uid is not None]
         current = None if latest == finished else latest
@@ -210,7 +210,7 @@ class JobLedger:
 
 
 def _has_job_state(folder: Path) -> bool:
-    return (folder / stored_budget.FILE).exists() or any(folder.glob("private-*.safetensors"))
+    return files.exists(folder / stored_budget.FILE) or any(files.matching(folder, "private-*.safetensors"))
 
 
 def _read[Content](path: Path, read: Callable[[Path], Content]) -> Content:

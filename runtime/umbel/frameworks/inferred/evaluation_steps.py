@@ -29,7 +29,7 @@ def latest(name: str, ctx: Context) -> EvaluationRecord | None:
     if ctx.state_dir is None:
         return None
     path = ctx.state_dir / _file_name(name)
-    if not path.exists():
+    if not files.exists(path):
         return None
     from umbel.frameworks.inferred.pickling import from_bytes  # needs torch, which Keras does not
 

@@ -141,12 +141,12 @@ def settle_terms(run: RunDirectory, job: FederatedJob, presenter: Presenter) -> 
     code = code_digests(source)
     terms = {silo.name: _terms(run, job, silo.name, code) for silo in job.spec.silos if silo.name in run.facts.remote}
     kept = {name: run.ca / f"{name}.terms.json" for name in terms}
-    if any(file.exists() and not _still_hold(file, terms[name], source) for name, file in kept.items()):
+    if any(files.exists(file) and not _still_hold(file, terms[name], source) for name, file in kept.items()):
         shutil.rmtree(run.ca)
         presenter.note("the job's code or settings have changed, so the earlier bundles no longer work")
     run.ca.mkdir(exist_ok=True, mode=0o700)
     for name, file in kept.items():
-        if not file.exists():
+        if not files.exists(file):
             files.replace(file, terms[name].model_dump_json().encode())
     return {name: SiloTerms.model_validate_json(file.read_bytes()) for name, file in kept.items()}
 

@@ -54,7 +54,7 @@ def plan_to_resume(run: RunDirectory) -> SimulationPlan:
             raise CliError(f"{run.path} is Complete; its results are in {run.report}")
         raise CliError(f"{run.path} is Complete; its model is {run.model} (for more rounds, simulate a new total)")
     plan = prepare(load(run.job), read(run.path), {})
-    return baseline_of(plan, run.baseline.read_text()) if run.baseline.exists() else plan
+    return baseline_of(plan, run.baseline.read_text()) if files.exists(run.baseline) else plan
 
 
 def stored_tensors(run: RunDirectory) -> set[str]:
@@ -213,7 +213,7 @@ def rewound_without_checkpoint(run: RunDirectory, note: Callable[[str], None]) -
 
 
 def _checkpoints(run: RunDirectory) -> list[Path]:
-    return sorted(run.server_state.glob("simulation/checkpoint-*"))
+    return files.matching(run.server_state / "simulation", "checkpoint-*")
 
 
 def _clear(folder: Path) -> None:
@@ -226,7 +226,7 @@ def _clear(folder: Path) -> None:
 def _mirror(source: Path, target: Path) -> None:
     _clear(target)
     for name in COPIED:
-        if (source / name).is_dir():
+        if files.is_dir(source / name):
             shutil.copytree(source / name, target / name, symlinks=True)
-        elif (source / name).exists():
+        elif files.exists(source / name):
             shutil.copyfile(source / name, target / name)

@@ -15,6 +15,8 @@ import shutil
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
+from umbel.common.files import exists
+
 FOLDER = "best"  # in our checkpoint
 INDEX = "index.json"  # the working directory, and each file's path; a file's copy is named by its place in that list
 NOT_WEIGHTS = ("optimizer.pt",)  # in a folder of Hugging Face, of which it is two thirds
@@ -58,7 +60,7 @@ class BestFiles:
     def restore(self, checkpoint: Path) -> None:
         """Puts the files back as they were at this checkpoint. Several ranks may do that at once. Raises OSError."""
         folder = checkpoint / FOLDER
-        if not (folder / INDEX).exists():
+        if not exists(folder / INDEX):
             return
         index = json.loads((folder / INDEX).read_bytes())
         self._earlier_directory = Path(index["directory"])

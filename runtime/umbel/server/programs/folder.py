@@ -42,7 +42,7 @@ class ProgramFolder:
         Raises:
             StateLocked: The file is damaged, or belongs to another job.
         """
-        if not self._file.exists():
+        if not files.exists(self._file):
             return ProgramProgress()
         try:
             content = json.loads(self._file.read_text("utf-8"))
@@ -76,4 +76,4 @@ class ProgramFolder:
 
 def result_files(results: Path) -> list[Path]:
     """Returns the files in a folder of results. result.json is the last, so that a copy with it is whole."""
-    return sorted(results.glob("[!.]*"), key=lambda path: (path.name == RESULT_FILE, path.name))
+    return sorted(files.matching(results, "[!.]*"), key=lambda path: (path.name == RESULT_FILE, path.name))

@@ -41,7 +41,7 @@ FOLDER = "preparation"
 
 def kept_result(state: Path) -> str | None:
     """Returns the result of a preparation that has succeeded, or None."""
-    return (state / KEPT).read_text("utf-8") if (state / KEPT).exists() else None
+    return (state / KEPT).read_text("utf-8") if files.exists(state / KEPT) else None
 
 
 def keep_result(state: Path, result: str) -> str:

@@ -117,9 +117,9 @@ class CheckpointStore:
 
     def _tidy(self) -> None:
         """Clean up after a crash: remove incomplete files, and put back a checkpoint that was about to be replaced."""
-        for aside in self.directory.glob(".checkpoint-*.old"):
+        for aside in files.matching(self.directory, ".checkpoint-*.old"):
             whole = self.directory / aside.name.removeprefix(".").removesuffix(".old")
-            if not whole.exists():
+            if not files.exists(whole):
                 aside.rename(whole)
         for leftover in self.directory.glob(".checkpoint-*"):
             shutil.rmtree(leftover)

@@ -57,7 +57,7 @@ def _load(job: FederatedJob, earlier: EarlierJob) -> LoadedCheckpoint | None:
     """Returns the earlier job's newest intact checkpoint before any closing round, or None if it has none. Raises
     CheckpointError."""
     folder = earlier.state / "checkpoints"
-    if not folder.is_dir():
+    if not files.is_dir(folder):
         return None
     try:
         store = CheckpointStore(folder, earlier.uid, sys.maxsize, read_only=True)
@@ -105,7 +105,7 @@ def take_over(
         remedy = "list the columns in spec.data.features in the order of that job's DataFrames"
         raise _refusal(f"job {job.spec.continue_from} was trained on columns in a different order; {remedy}")
     state_folder = store.directory.parent
-    for source in (*earlier.glob("history.jsonl"), *earlier.glob("best/model-*")):
+    for source in (*files.matching(earlier, "history.jsonl"), *files.matching(earlier / "best", "model-*")):
         copy = state_folder / source.relative_to(earlier)
         copy.parent.mkdir(exist_ok=True)
         with files.beside(copy, durable=True, mark="earlier") as temporary:

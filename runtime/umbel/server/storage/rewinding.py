@@ -53,7 +53,7 @@ def forget_lost_best(state: dict[str, Any], state_folder: Path) -> bool:
     if not best:
         return False
     path = state_folder / "best" / Path(best["path"]).name
-    if path.is_file() and best["digest"] == f"sha256:{tensors.digest_of(path)}":
+    if files.is_file(path) and best["digest"] == f"sha256:{tensors.digest_of(path)}":
         return False
     state["board"] = {**state["board"], "best": {}}
     return True

@@ -67,7 +67,7 @@ def _advance(path: Path) -> int:
     Raises:
         StateLocked: The epoch cannot be read. Clients would mistake a server that starts again at 1 for an old server.
     """
-    text = path.read_text(errors="replace").strip() if path.exists() else "0"
+    text = path.read_text(errors="replace").strip() if files.exists(path) else "0"
     if not (text.isascii() and text.isdigit()):
         raise StateLocked(f"{path} is corrupt; replace its content with a number greater than the server's last epoch")
     epoch = int(text) + 1

@@ -14,6 +14,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from umbel.common import files
 from umbel_operator.agent.backends.container.spec import AWAITED_GPUS, SPEC, STARTED
 from umbel_operator.agent.backends.local import client_command, process_table
 from umbel_operator.agent.backends.local.process_table import ProcessEntry
@@ -71,7 +72,7 @@ def observe(folder: Path, token: str) -> ProcessState:
     leader = _find_leader(folder, token)
     leader_lives = leader is not None and process_table.is_alive(leader)
     has_orphans = leader is not None and not leader_lives and bool(_list_session(leader, folder, token))
-    is_alive = leader_lives or has_orphans or (folder / SPEC).exists()
+    is_alive = leader_lives or has_orphans or files.exists(folder / SPEC)
     return ProcessState(leader_lives, is_alive, _read_exit(folder), _is_starting(folder), _read_awaited_gpus(folder))
 
 
