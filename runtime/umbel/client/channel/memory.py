@@ -6,6 +6,7 @@ it has only 64 MiB by default.
 
 from __future__ import annotations
 
+import ctypes
 import mmap
 import os
 import secrets
@@ -17,6 +18,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from umbel.core.task_batch import JoinedJob
+
+MFD_CLOEXEC = 1
 
 
 class Buffers(NamedTuple):
@@ -76,8 +79,12 @@ def create(label: str, *, grows: bool = False) -> int:
         label: The memory's name in /proc.
         grows: Whether the memory will be resized.
     """
-    if sys.platform == "linux" and hasattr(os, "memfd_create"):
-        return os.memfd_create(label, os.MFD_CLOEXEC)
+    if sys.platform == "linux":
+        # Conda's Python lacks `os.memfd_create`.
+        descriptor = ctypes.CDLL(None, use_errno=True).memfd_create(label.encode(), MFD_CLOEXEC)
+        if descriptor < 0:
+            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+        return int(descriptor)
     if grows:  # the shared memory of macOS gets its size only once, so this is a file without a name
         with tempfile.TemporaryFile(prefix=label) as file:
             return os.dup(file.fileno())

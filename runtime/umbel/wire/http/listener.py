@@ -32,9 +32,9 @@ AGE_SECONDS = 600.0  # a connection is closed at this age, so that the client sh
 WAIT_SECONDS = 20
 LONGEST_WAIT_SECONDS = 600
 ADVISED_WAIT_SECONDS = 45  # the most that the server advises: load balancers close a connection after 50 or 60 idle s
-UNSENT_BYTES = (
-    256 * 1024
-)  # in the kernel. With more, a slow download would seem to stall, and to end long before it does
+TCP_NOTSENT_LOWAT = getattr(socket, "TCP_NOTSENT_LOWAT", 25)  # conda's Python lacks the constant on Linux
+# In the kernel. With more, a slow download would seem to stall, and to end long before it does.
+UNSENT_BYTES = 256 * 1024
 QUESTIONS = 20  # requests per second from all idle clients together
 NO_GRPC = {
     "Server": "umbel",
@@ -91,8 +91,7 @@ class HttpListener:
         except OSError:
             raise OSError(f"{address.join(host, wanted)} is in use or is not an address of this machine") from None
         keepalive.set_timing(listening, idle=60, interval=15, probes=4)  # connections inherit these options
-        if hasattr(socket, "TCP_NOTSENT_LOWAT"):
-            listening.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES)
+        listening.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES)
         self.address = f"https://{address.join(host, listening.getsockname()[1])}"
         self._accepting = Accepting(
             listening, tls.FreshContext(credentials).context, lambda: AnyVersion(self._http, AGE_SECONDS, IDLE_SECONDS)
