@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import copy
 import copyreg
+import re
 from collections.abc import Callable
 from functools import partial
 from weakref import WeakKeyDictionary
 
-from umbel.sdk.api import Client
+from umbel.sdk.api import Client, Unsuitable
 
 UNCHANGING = frozenset({int, float, str, bytes, bool, type(None)})
 OF_COPIES = ("__reduce_ex__", "__reduce__", "__getstate__", "__new__")  # that a class may have changed
@@ -30,10 +31,17 @@ def _flat_copy[App: Client](app: App) -> App:
 
 
 def _deep_copy[App: Client](app: App) -> App:
-    """Returns a deep copy of the client, or a shallow copy if a part of it, such as a lock, cannot be copied."""
+    """Returns a deep copy of the client, or a shallow copy if a part of it, such as a lock, cannot be copied.
+
+    Raises:
+        Unsuitable: That part is an iterator, whose position is each silo's own in a real run.
+    """
     try:
         return copy.deepcopy(app)
-    except Exception:  # libraries raise various exceptions here
+    except Exception as error:  # libraries raise various exceptions here
+        if iterator := re.search(r"'(itertools\.\w+|generator)' object", str(error)):
+            fault = f"the client holds an iterator ({iterator[1]}), which cannot be copied for each simulated silo"
+            raise Unsuitable(f"{fault}; create it in the method that first uses it") from None
         return copy.copy(app)
 
 

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import threading
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 import umbel
+from umbel.errors import UmbelError
 from umbel.simulation.client_copies import copier
+
+from .experiment import client, manifest, simulate
 
 
 def copy_of(app: Any) -> Any:
@@ -55,3 +59,12 @@ def test_a_class_may_say_how_it_is_copied() -> None:
 def test_a_part_that_cannot_be_copied_is_shared(part: Any) -> None:
     copied: Any = copy_of(Plain(part=part))
     assert copied.part is part
+
+
+@pytest.mark.parametrize("iterator", ["itertools.count()", "(step for step in range(9))"])
+def test_silos_do_not_share_an_iterator(tmp_path: Path, iterator: str) -> None:
+    client(tmp_path)
+    with (tmp_path / "steady.py").open("a") as file:
+        file.write(f"import itertools\napp.steps = {iterator}\n")
+    with pytest.raises(UmbelError, match=r"holds an iterator .* create it in the method"):
+        simulate(manifest(tmp_path), population=3, dataset="part-{client}")
