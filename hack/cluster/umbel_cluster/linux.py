@@ -9,6 +9,7 @@ from pathlib import Path
 
 MS_NOSUID, MS_NODEV, MS_NOEXEC, MS_BIND, MS_REC, MS_PRIVATE, MS_SHARED = 2, 4, 8, 4096, 16384, 1 << 18, 1 << 20
 PR_SET_PDEATHSIG = 1
+SYS_PIDFD_OPEN = 434
 
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -33,6 +34,13 @@ def mount(source: str, target: Path, kind: str = "", flags: int = 0, data: str =
     _check(done, f"mount {kind or source} at {target}")
 
 
+def pidfd_open(pid: int) -> int:
+    """Returns a descriptor that is readable once the process has ended. Conda's Python lacks `os.pidfd_open`."""
+    descriptor = int(_libc.syscall(SYS_PIDFD_OPEN, pid, 0))
+    _check(descriptor, "pidfd_open")
+    return descriptor
+
+
 def die_with_parent(signum: int) -> None:
     parent = os.getppid()
     _check(_libc.prctl(PR_SET_PDEATHSIG, signum), "prctl")
@@ -41,6 +49,6 @@ def die_with_parent(signum: int) -> None:
 
 
 def _check(result: int, what: str) -> None:
-    if result:
+    if result < 0:
         error = ctypes.get_errno()
         raise OSError(error, f"{what}: {os.strerror(error)}")

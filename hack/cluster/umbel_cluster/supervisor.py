@@ -31,7 +31,7 @@ def serve(own: Layout, answer: int) -> NoReturn:
     """Starts the cluster. Writes one JSON line to the descriptor `answer` when it is ready or has failed."""
     if sys.platform != "linux":
         raise ClusterError("a Kubernetes node needs Linux")
-    owner = [os.pidfd_open(int(os.environ[OWNER]))] if OWNER in os.environ else []
+    owner = [linux.pidfd_open(int(os.environ[OWNER]))] if OWNER in os.environ else []
     lock = os.open(own.folder / "lock", os.O_RDWR | os.O_CREAT)
     fcntl.flock(lock, fcntl.LOCK_EX)
     (own.folder / "supervisor.pid").write_text(str(os.getpid()))
