@@ -60,7 +60,8 @@ def test_the_hub_learns_that_a_memory_request_is_overridden(tmp_path: Path) -> N
 
 # ---- the notice of the time limit
 
-STOPS_AT_TERM = "import signal as s; s.signal(s.SIGTERM, lambda *_: exit(75)); print(flush=True); s.pause()"
+# `pause` would miss a signal that arrives just before it.
+STOPS_AT_TERM = "import signal as s; s.pthread_sigmask(s.SIG_BLOCK, [15]); print(flush=True); s.sigwait([15]); exit(75)"
 
 
 @pytest.mark.parametrize("number", [signal.SIGURG, signal.SIGTERM])
