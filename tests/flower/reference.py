@@ -27,6 +27,7 @@ class Rounds(NamedTuple):
 class Grid:
     def __init__(self, client: Any, config: dict[str, Any]) -> None:
         self.client = client
+        self.replies: list[Any] = []
         self.models: list[dict[str, Any]] = []
         self.contexts = {
             node: flower.app.Context(1, node, {"partition-id": k, "num-partitions": 3}, flower.app.RecordDict(), config)
@@ -38,6 +39,15 @@ class Grid:
 
     def send_and_receive(self, messages: Any, timeout: float | None = None) -> list[Any]:
         return [self._reply(copy.deepcopy(message)) for message in messages]
+
+    def push_messages(self, messages: Any) -> list[str]:
+        for message in messages:
+            vars(message.metadata)["_message_id"] = str(id(message))
+        self.replies = self.send_and_receive(messages)
+        return [message.metadata.message_id for message in messages]
+
+    def pull_messages(self, message_ids: Any) -> list[Any]:
+        return self.replies
 
     def _reply(self, message: Any) -> Any:
         node = message.metadata.dst_node_id

@@ -15,6 +15,7 @@ import pytest
 from umbel.client.connection.member import RefusedError
 from umbel.client.connection.training_member import TrainingMember
 from umbel.client.privacy.protection import Protection
+from umbel.common import files
 from umbel.privacy import participation_count
 from umbel.privacy.participation_count import CountUnusable, ParticipationCount, TaskId
 from umbel.wire import umbel_pb2 as pb
@@ -106,7 +107,7 @@ async def test_a_task_is_counted_before_its_work_and_is_finished_after_an_outage
 
 
 async def test_a_task_that_cannot_be_counted_is_declined(server, tmp_path, monkeypatch):
-    full_disk = Mock(replace=Mock(side_effect=OSError(errno.ENOSPC, "No space left on device")))
+    full_disk = Mock(exists=files.exists, replace=Mock(side_effect=OSError(errno.ENOSPC, "No space left on device")))
     monkeypatch.setattr(participation_count, "files", full_disk)
     async with run_device(server, tmp_path):
         await assert_declines(await join(server, bound=1, expected_left=1), server.task(1), pb.DECLINE_ERROR)

@@ -127,7 +127,8 @@ def test_a_strategy_that_assumes_plain_sgd_refuses_other_steps(kind, settings, f
 
 
 def test_a_traced_module_trains():
-    silo = Silo(federate(lambda: torch.jit.trace(nn.PReLU(), BATCHES[0]), lambda model, _: model.weight.data.add_(1)))
+    trace = torch.jit._trace.trace  # it is public up to torch 2.15
+    silo = Silo(federate(lambda: trace(nn.PReLU(), BATCHES[0]), lambda model, _: model.weight.data.add_(1)))
     assert [silo.train() and silo.model["weight"].item() for _ in range(2)] == [1.25, 2.25]
 
 
