@@ -148,7 +148,7 @@ async def test_a_lost_or_changed_layer_gives_one_message(silo: ReviewingSilo, re
         await silo.command("diff", "study")
 
     stored_blob(registry, CODE).unlink()
-    with pytest.raises(CliError, match=f"^{old}: the image is missing from the registry.*using --against$"):
+    with pytest.raises(CliError, match=f"^{old}: the image is missing from the registry.*; use --against to"):
         await silo.command("diff", "study")
 
 
