@@ -10,13 +10,21 @@ from pathlib import Path
 MS_NOSUID, MS_NODEV, MS_NOEXEC, MS_BIND, MS_REC, MS_PRIVATE, MS_SHARED = 2, 4, 8, 4096, 16384, 1 << 18, 1 << 20
 PR_SET_PDEATHSIG = 1
 SYS_PIDFD_OPEN = 434
+NEEDS_LINUX = "namespaces need Linux"
 
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
+def separate_mounts_and_network() -> None:
+    if sys.platform != "linux":
+        raise OSError(NEEDS_LINUX)
+    os.unshare(os.CLONE_NEWNS | os.CLONE_NEWNET)
+
+
 def forget_process_namespace() -> None:
     """Makes future children start in this process's own PID namespace again."""
-    assert sys.platform == "linux"
+    if sys.platform != "linux":
+        raise OSError(NEEDS_LINUX)
     own = os.open("/proc/self/ns/pid", os.O_RDONLY)
     os.setns(own, os.CLONE_NEWPID)
     os.close(own)
@@ -24,7 +32,8 @@ def forget_process_namespace() -> None:
 
 def enter_network(pid: int) -> None:
     """Moves the calling thread into the network namespace of `pid`."""
-    assert sys.platform == "linux"
+    if sys.platform != "linux":
+        raise OSError(NEEDS_LINUX)
     with open(f"/proc/{pid}/ns/net") as namespace:
         os.setns(namespace, os.CLONE_NEWNET)
 

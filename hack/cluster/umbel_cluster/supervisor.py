@@ -65,12 +65,11 @@ ENDING = {signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD}
 
 
 def _inside(own: Layout, listeners: inside.Listeners, tell: int) -> NoReturn:
-    assert sys.platform == "linux"
     signal.pthread_sigmask(signal.SIG_UNBLOCK, ENDING)
     try:
         linux.die_with_parent(signal.SIGKILL)
         cgroups.join(own.cgroup)
-        os.unshare(os.CLONE_NEWNS | os.CLONE_NEWNET)
+        linux.separate_mounts_and_network()
         inside.run(own, listeners, lambda: _tell(tell, {"ready": True}))
     except BaseException as error:
         traceback.print_exc()
