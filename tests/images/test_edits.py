@@ -235,7 +235,7 @@ def test_code_that_needs_a_left_out_file_is_told_the_line(
     edit(job / ".dockerignore", "!tables/embeddings.bin\n", "")
     options = [f"--push={registry.address}/fl/lacking", f"--builder={builder}", "--build-option=--isolation=chroot"]
     assert run(["build", str(job), "--plain-http", *options]) == 2
-    assert capfd.readouterr().err.endswith("add the line !tables/embeddings.bin to .dockerignore\n")
+    assert "add the line !tables/embeddings.bin to .dockerignore" in capfd.readouterr().err.splitlines()[-1]
 
 
 @pytest.mark.parametrize("builder", ["buildah"], indirect=True)

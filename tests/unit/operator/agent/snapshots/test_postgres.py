@@ -92,7 +92,7 @@ def test_csv_has_the_values(query: Query, tmp_path: Path) -> None:
 def test_an_analysis_reads_them(query: Query, tmp_path: Path, format: str) -> None:
     snapshot = query("SELECT 1 AS ward, * FROM typed WHERE died IS NOT false ORDER BY id", format)
     columns = {"dose": {}, "died": {}, "day": {"date": True}, "seen": {"date": True}, "days": {"compute": "seen - day"}}
-    with Table.open(tmp_path / snapshot.file, columns) as table:
+    with Table.open(tmp_path / snapshot.file, columns, {"timeZone": "Europe/Berlin"}) as table:
         (batch,) = table.batches(["dose", "died", "days"])
     np.testing.assert_equal(batch, {"dose": [2.125, np.nan], "died": [1, np.nan], "days": [93, np.nan]})
 
