@@ -63,6 +63,8 @@ def compile_in_background(kernels: Sequence[Kernel]) -> None:
         exiting.set()
         wait_for_thread()
 
+    # SciPy imports this for Numba. Its import registers handlers, which is too late once a fork or the exit has begun.
+    importlib.import_module("concurrent.futures.thread")
     thread.start()
     # A forked child, such as a data loader's worker, would inherit Numba's locks without the thread that frees them.
     os.register_at_fork(before=wait_for_thread)
