@@ -63,7 +63,7 @@ def test_the_library_loads_the_best_weights(tmp_path: Path, monkeypatch: pytest.
     job = write_job(tmp_path / "job", SCRIPT, args=[str(tmp_path / "base"), str(pooling)], rounds=10)
     run = umbel.simulate(job, quiet=True)
     losses = [entry["loss"] for entry in run.history if "loss" in entry]
-    assert len(losses) == 3
+    assert losses[3:] == [losses[0]], "the closing round has the best weights"
     assert losses[0] < losses[2] / 1.1
 
     folder = run.export("served")
