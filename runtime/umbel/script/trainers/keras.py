@@ -24,6 +24,7 @@ from umbel.frameworks.keras.names import weights_by_name
 from umbel.script.errors import ScriptError
 from umbel.script.frozen_check import WeightSample, sample_index
 from umbel.script.messages import ModelDescription
+from umbel.script.trainers.keras_order import KerasOrder
 from umbel.script.trainers.run import TrainerRun
 from umbel.script.weights import Named, Weights
 
@@ -52,15 +53,18 @@ def run_training(run: TrainerRun, model: Any, package: str, fit: Callable[..., A
         rows = range(_count_training_rows(len(rows), split))
     examples = run.count_examples("examples", rows)
     user_callbacks = [callback for callback in callbacks if not isinstance(callback, ComputeMetrics)]
+    order = KerasOrder(call)
     call["callbacks"] = [
         KerasRounds(run, examples, metrics, user_callbacks, partial(_validate, run, model, call, metrics)),
+        order,
         *user_callbacks,
         keras.callbacks.LambdaCallback(on_epoch_end=metrics.check_pooled),
     ]
     run.planned_rounds = max(0, call.get("epochs", 1) - call.get("initial_epoch", 0))
     if run.resumed:
         call["initial_epoch"] = int(run.resumed.read_text())
-    history = fit(**call)
+    with order.finding_adapter():
+        history = fit(**call)
     if held_out:
         _watch_evaluate(run, model, call, metrics)
     return history
