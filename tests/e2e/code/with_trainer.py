@@ -5,7 +5,7 @@ import sys
 
 os.environ["KERAS_BACKEND"] = "jax"
 # Keras imports these if they are installed, which takes most of a journey's time.
-sys.modules.update(dict.fromkeys(("matplotlib", "pandas", "sklearn", "torch")))
+sys.modules.update(dict.fromkeys(("matplotlib", "pandas", "scipy.signal", "sklearn", "torch")))
 
 import keras  # noqa: E402
 import problem  # noqa: E402

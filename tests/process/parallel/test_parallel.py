@@ -24,6 +24,7 @@ metadata: {name: ranks}
 spec:
   app: {client: "parallel_script:app"}
   seed: 0
+  preflight: false
   strategy: {name: SCAFFOLD, parameters: {clientLearningRate: 0.02}}
   model: {localParameters: ["head.*"]}
   rounds: {total: 3, quorum: 2}
