@@ -16,6 +16,7 @@ from umbel.errors import UmbelError
 # SBATCH_* variables of the agent must not be passed on, because they would become options of the jobs.
 KEPT = ("HOME", "LD_LIBRARY_PATH", "LOGNAME", "PATH", "SLURM_CONF", "SLURM_CONF_SERVER", "TZ", "USER")
 FIXED = {"LC_ALL": "C", "SLURM_TIME_FORMAT": "%s"}
+PIPE_SECONDS = 1.0  # to wait for the pipes of a killed command
 
 
 class TimedOut(UmbelError):
@@ -86,3 +87,7 @@ async def _end(process: asyncio.subprocess.Process) -> None:
         os.killpg(process.pid, signal.SIGKILL)
     if process.returncode is None:
         await asyncio.shield(process.wait())
+    # `wait` may return while the pipes are open. A daemon that has left the session can hold them for good.
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(PIPE_SECONDS):
+            await process.communicate()
