@@ -22,7 +22,7 @@ socket.TCP_KEEPALIVE = socket.TCP_KEEPIDLE
 LINUX_ONLY = {
     socket: "TCP_KEEPIDLE TCP_USER_TIMEOUT TCP_CORK TCP_QUICKACK SO_PEERCRED SOCK_CLOEXEC SOCK_NONBLOCK MSG_MORE",
     os: "memfd_create MFD_CLOEXEC pidfd_open sched_getaffinity sched_setaffinity O_TMPFILE O_PATH O_DIRECT pipe2 "
-    "fdatasync posix_fadvise posix_fallocate copy_file_range splice eventfd getrandom waitid",
+    "fdatasync posix_fadvise posix_fallocate copy_file_range splice eventfd getrandom",
     signal: "pidfd_send_signal sigwaitinfo sigtimedwait SIGRTMIN SIGRTMAX SIGPWR",
     select: "epoll",
     resource: "prlimit RUSAGE_THREAD",
@@ -33,6 +33,7 @@ for module, names in LINUX_ONLY.items():
         if name in getattr(module, "__all__", ()):
             module.__all__.remove(name)
 sys.modules.pop("selectors")  # it has chosen epoll
+os.process_cpu_count = os.cpu_count  # it has chosen sched_getaffinity
 subprocess._USE_VFORK = False  # so the fork handlers of libraries run
 os.environ["GRPC_POLL_STRATEGY"] = "poll"
 
