@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import copy
 import copyreg
-import re
 from collections.abc import Callable
 from functools import partial
 from weakref import WeakKeyDictionary
 
+from umbel.errors import described
 from umbel.sdk.api import Client, Unsuitable
 
 UNCHANGING = frozenset({int, float, str, bytes, bool, type(None)})
@@ -31,18 +31,18 @@ def _flat_copy[App: Client](app: App) -> App:
 
 
 def _deep_copy[App: Client](app: App) -> App:
-    """Returns a deep copy of the client, or a shallow copy if a part of it, such as a lock, cannot be copied.
+    """Returns a deep copy of the client.
 
     Raises:
-        Unsuitable: That part is an iterator, whose position is each silo's own in a real run.
+        Unsuitable: A part of it cannot be copied. Sharing that part could pass one silo's state on to the next.
     """
     try:
         return copy.deepcopy(app)
     except Exception as error:  # libraries raise various exceptions here
-        if iterator := re.search(r"'(itertools\.\w+|generator)' object", str(error)):
-            fault = f"the client holds an iterator ({iterator[1]}), which cannot be copied for each simulated silo"
-            raise Unsuitable(f"{fault}; create it in the method that first uses it") from None
-        return copy.copy(app)
+        raise Unsuitable(
+            f"the client cannot be copied for each simulated silo ({described(error)}); create that part in the "
+            "method that first uses it, or keep it in a module-level variable if all silos may share it"
+        ) from error
 
 
 def is_untouched(copied: Client, app: Client) -> bool:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import threading
+
 import pytest
 import torch
 from commands import umbel as command
@@ -74,6 +76,14 @@ def test_too_few_examples_for_a_round_get_a_warning(tmp_path, silos, least, warn
 def test_missing_data_leave_the_rest_of_the_lines(tmp_path):
     said = lines(federate(lambda ctx: ctx.dataset.path.iterdir()), tmp_path)
     assert "is --data missing?" in said
+    assert "running_mean" in said
+
+
+def test_a_client_that_cannot_be_copied_is_not_refused_for_a_real_run(tmp_path):
+    app = federate()
+    app.lock = threading.Lock()
+    said = lines(app, tmp_path)
+    assert "the silos' examples are unknown, because the client cannot be copied" in said
     assert "running_mean" in said
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from pathlib import Path
 from typing import Any
 
@@ -55,16 +54,18 @@ def test_a_class_may_say_how_it_is_copied() -> None:
     assert vars(copy_of(Restored(rate=0.1))) == {"rate": 0.1, "restored": True}
 
 
-@pytest.mark.parametrize("part", [threading.Lock(), open])
-def test_a_part_that_cannot_be_copied_is_shared(part: Any) -> None:
-    copied: Any = copy_of(Plain(part=part))
-    assert copied.part is part
-
-
-@pytest.mark.parametrize("iterator", ["itertools.count()", "(step for step in range(9))"])
-def test_silos_do_not_share_an_iterator(tmp_path: Path, iterator: str) -> None:
+@pytest.mark.parametrize(
+    ("part", "cause"),
+    [
+        ("itertools.count()", "itertools.count"),
+        ("(step for step in range(9))", "generator"),
+        ("threading.Lock()", "_thread.lock"),
+        ("{'lock': threading.Lock(), 'seen': []}", "_thread.lock"),
+    ],
+)
+def test_silos_do_not_share_what_cannot_be_copied(tmp_path: Path, part: str, cause: str) -> None:
     client(tmp_path)
     with (tmp_path / "steady.py").open("a") as file:
-        file.write(f"import itertools\napp.steps = {iterator}\n")
-    with pytest.raises(UmbelError, match=r"holds an iterator .* create it in the method"):
+        file.write(f"import itertools, threading\napp.part = {part}\n")
+    with pytest.raises(UmbelError, match=rf"cannot be copied for each simulated silo .*'{cause}'.* create that part"):
         simulate(manifest(tmp_path), population=3, dataset="part-{client}")

@@ -26,7 +26,7 @@ from umbel.frameworks.common.adapter import Adapter
 from umbel.job import FederatedJob
 from umbel.runner.planning.first_steps import NOT_TRIED, first_steps
 from umbel.runner.tables import Tables
-from umbel.sdk.api import Unsupported
+from umbel.sdk.api import Unsuitable, Unsupported
 from umbel.sdk.context import Context, Dataset
 from umbel.sdk.seeding import seed_globals
 from umbel.simulation.client_copies import copier
@@ -78,7 +78,12 @@ def describe(
         state.mkdir()
         dataset = Dataset(silo.dataset, data.get(silo.dataset), (tables or {}).get(silo.dataset))
         context = Context(silo.name, dataset, job.spec.settings().of(silo.name), job.spec.seed, state_dir=state)
-        count, summary = _of_silo(copier(app)(), context)
+        try:
+            copied = copier(app)()
+        except Unsuitable as error:  # a real run needs no copies
+            yield f"  the silos' examples are unknown, because {error}"
+            break
+        count, summary = _of_silo(copied, context)
         counts.append(count)
         yield f"  {silo.name}: {summary}"
     yield from _too_few(job, counts)
