@@ -57,3 +57,7 @@ def pytest_runtest_logreport(report: pytest.TestReport) -> None:
 # A shell that starts the tests in the background has them ignore Ctrl-C, and every program inherits that.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+# A mirror of Hugging Face may ask for a timeout of years, but httpx2 raises OverflowError beyond 24 days.
+if int(os.environ.get("HF_HUB_ETAG_TIMEOUT") or 0) > 86_400:
+    os.environ["HF_HUB_ETAG_TIMEOUT"] = "86400"
