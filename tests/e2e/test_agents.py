@@ -62,7 +62,7 @@ def server_room(federation: HubWithAgents, tmp_path_factory: pytest.TempPathFact
             if kind == "analysis":
                 image = registry.push(images.analysis(), kind)
             else:
-                packages = {"trainer": ("keras", "jax"), "private": private.PACKAGES}.get(kind, ())
+                packages = {"trainer": ("keras", "jax", "scipy"), "private": private.PACKAGES}.get(kind, ())
                 image = registry.push_code(CODE, f"journeys-{kind}", *packages)
             subprocess.run([*user.prefix, podman, "pull", "--quiet", image], capture_output=True, check=True)
             return image
