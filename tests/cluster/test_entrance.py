@@ -37,6 +37,7 @@ SILOS = ("silo-1", "silo-2", "silo-3")
 JOBS = {"by-grpc": ("grpc", 0.1), "by-http": ("http", 0.05)}  # the transport and the learning rate of each
 GATE = "/tmp/gate"
 PROXY_PORT = 3128
+SCRAPED_FROM_DEFAULT = '--set-json=networkPolicy.metricsNamespaces={"kubernetes.io/metadata.name": "default"}'
 INGRESS = """\
 defaults
     mode http
@@ -89,7 +90,9 @@ def walled(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Walled]:
         proxy = InspectingProxy(folder, outside.forward("127.0.0.1", 443), authority)
         stack.enter_context(proxy.in_a_thread(inside.listen(PROXY_PORT)))
         values = f"--set=env.HTTPS_PROXY={proxy.environment['https_proxy']},site.pods.env.GATE={GATE}"
-        at_once(lambda silo: hub.install_silo(silo, values, f"--set-file=outlet.authorities={proxy.ca_file}"), SILOS)
+        options = dict.fromkeys(SILOS, (values, f"--set-file=outlet.authorities={proxy.ca_file}"))
+        options[SILOS[0]] += (SCRAPED_FROM_DEFAULT,)
+        at_once(lambda silo: hub.install_silo(silo, *options[silo]), SILOS)
         yield Walled(hub, inside, proxy)
 
 
@@ -179,6 +182,7 @@ def check_that_a_client_reaches_only_its_outlet(walled: Walled, silo: str, clien
     inside.kubectl("run", "bystander", f"--image={images.CONTROL}", "--command", "--", *command)
     (bystander,) = walled.hub.until(lambda: pods(inside, "default", "run=bystander"), "the bystander")
     (agent,) = pods(inside, silo, "app.kubernetes.io/name=umbel-agent")
+    (unscraped,) = pods(inside, SILOS[-1], "app.kubernetes.io/name=umbel-agent")
 
     def service(namespace: str, name: str) -> str:
         return str(named(inside, namespace, "service", name)["spec"]["clusterIP"])
@@ -194,6 +198,7 @@ def check_that_a_client_reaches_only_its_outlet(walled: Walled, silo: str, clien
     places = elsewhere | {
         "its outlet": ("tcp", service(silo, "umbel-silo-outlet"), 8443),
         "another silo's outlet": ("tcp", service(SILOS[-1], "umbel-silo-outlet"), 8443),
+        "an agent without metricsNamespaces": ("tcp", unscraped["status"]["podIP"], 8080),
         "the hub's API server": ("tcp", walled.hub.node.node_ip, 6443),
     }
 
