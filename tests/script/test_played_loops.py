@@ -79,3 +79,11 @@ def test_a_closing_update_says_whether_the_script_has_asked_for_it(tmp_path: Pat
         run.exchange({})
     run.report(10, {"loss": 1.0})
     assert [update.unasked for update in silo.closings] == [not asks]
+
+
+def test_a_finished_job_that_takes_no_closing_update_gets_none(tmp_path: Path) -> None:
+    silo, model = ClosingSilo(tmp_path, {"w": np.zeros(1)}, total=3, may_close=False), {"w": np.zeros(1)}
+    run = train(silo, model)
+    model["w"][:] = 1
+    run.exchange({})
+    assert (len(silo.closings), silo.model["w"].item()) == (0, 3)

@@ -13,6 +13,7 @@ import pytest
 
 from umbel.common.contracts.failure_report import Failure
 from umbel.errors import UmbelError
+from umbel.report.silos import silos_section
 from umbel.status.decoder import decode_status
 from umbel.status.silos import SiloRow, warnings
 
@@ -105,3 +106,11 @@ def test_warnings_name_the_silo_the_cause_and_the_remedy() -> None:
 def test_warnings_about_many_silos_are_short() -> None:
     (only,) = warnings(SiloRow(f"s{n}", "Ended", "Code", f"KeyError in a.py, line {n}") for n in range(500))
     assert only.startswith("the job's code failed in s0, s1, s2, s3, s4 and 495 more; ")
+
+
+@pytest.mark.parametrize(
+    ("failure", "code", "cell"), [("", "", "–"), ("Data", "", "Data"), ("Data", "SingleClass", "SingleClass")]
+)
+def test_the_report_names_the_most_specific_cause_of_a_failure(failure: str, code: str, cell: str) -> None:
+    (page,) = silos_section([SiloRow("north", "Connected", failure=failure, rounds="Some", code=code)])
+    assert f"<td>north</td><td>Connected</td><td>Some</td><td>{cell}</td>" in page

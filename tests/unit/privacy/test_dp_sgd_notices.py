@@ -60,6 +60,7 @@ def test_a_loss_that_means_something_else_for_one_example_gets_a_notice(given, e
     assert silo.check().split("; warning: ")[1:] == [it.code.message if it.code else it.text for it in expected[:1]]
     silo.fit()
     assert list(silo.counter.report.remarks) == expected
+    assert all(it.of_data for it in expected if it.code), "a private silo's failure would tell about its rows"
 
 
 def test_the_comparison_does_not_change_the_update(monkeypatch):

@@ -51,3 +51,35 @@ def test_the_engine_of_such_an_opacus_is_refused(tmp_path: Path) -> None:
     )
     ended = subprocess.run([sys.executable, "-c", code], cwd=tmp_path, capture_output=True, text=True, check=False)
     assert (ended.stdout, ended.stderr.splitlines()[-1]) == ("imported\n", "OpacusNoiseNotSecret")
+
+
+STAND_IN = """
+class DPOptimizer:
+    def attach_step_hook(self, hook):
+        self.step = lambda: hook(self)
+"""
+ONE_STEP = """
+from umbel.privacy.opacus import protect
+protect(len, lambda code: SystemExit(code.name))
+from opacus.optimizers import optimizer
+stepping = optimizer.DPOptimizer()
+stepping.noise_multiplier, stepping.rank = {multiplier}, {rank}
+stepping.attach_step_hook(lambda _: print("accounted"))
+stepping.step()
+"""
+
+
+@pytest.mark.parametrize(
+    ("multiplier", "rank", "expected"),
+    [(1.0, 0, "OpacusNoiseNotSecret"), (1.0, 1, "OpacusBatchNotPoisson"), (0.0, 0, "accounted")],
+)
+def test_a_step_without_secret_numbers_is_refused_if_it_claims_privacy(
+    tmp_path: Path, multiplier: float, rank: int, expected: str
+) -> None:
+    """A stand-in for Opacus draws neither noise nor a batch, so that this test needs no torch."""
+    (package := tmp_path / "opacus/optimizers").mkdir(parents=True)
+    (package / "optimizer.py").write_text(STAND_IN)
+    (package.parent / "__init__.py").write_text("import opacus.optimizers.optimizer")
+    code = ONE_STEP.format(multiplier=multiplier, rank=rank)
+    ended = subprocess.run([sys.executable, "-c", code], cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert (ended.stdout + ended.stderr).strip() == expected

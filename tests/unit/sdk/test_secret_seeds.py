@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import random
+import struct
 from pathlib import Path
 
 import numpy as np
@@ -74,6 +76,13 @@ def test_ranks_that_were_seeded_alike_stay_alike_and_others_stay_apart() -> None
     assert first[1] != second[1]
     assert numbers(0, 1, 1, 1) == (random.Random(1).random(), np.random.RandomState(1).random())
     assert set(first).isdisjoint(numbers(0, 1, 1, 1))
+
+
+def test_numpy_gets_128_bits_of_a_secret() -> None:
+    secret = new_secret()
+    seed_each(secret, secret, secret)
+    words = struct.unpack("<4I", hashlib.shake_128(str(secret).encode()).digest(16))
+    assert np.random.random() == np.random.RandomState(words).random()
 
 
 @pytest.mark.frameworks

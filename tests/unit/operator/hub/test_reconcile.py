@@ -86,6 +86,7 @@ def told_queued(world: World) -> list[frozenset[str]]:
         ("Unschedulable", True),
         ("DatabaseUnreachable", True),
         ("SnapshotFailed", False),
+        ("NoReport", False),
     ],
 )
 def test_the_server_is_told_which_clients_are_starting(reason: str, is_awaited: bool) -> None:
