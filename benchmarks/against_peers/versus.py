@@ -25,7 +25,7 @@ from pathlib import Path
 import psutil
 
 HERE = Path(__file__).absolute().parent
-PACKAGES = {"nvflare": "nvflare==2.9.0", "flower": "flwr==1.42.0"}
+PACKAGES = {"nvflare": "nvflare==2.9.0", "flower": "flwr==1.47.0"}
 ISOLATED = ["unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"]
 LIMIT_SECONDS = 900
 
