@@ -43,6 +43,7 @@ arguments = TrainingArguments(
     num_train_epochs=3,
     per_device_train_batch_size=3,
     learning_rate=5e-3,
+    adam_beta1=0.0,  # momentum would carry the right labels into the second epoch
     lr_scheduler_type="constant",
     eval_strategy="epoch",
     save_strategy="epoch",
