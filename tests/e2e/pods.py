@@ -29,7 +29,7 @@ from .backend import CODE, result_in
 from .cache_keys import image_key
 from .hub_backend import Hub
 from .private import PACKAGES
-from .table import PRIVATE_SCRIPT, SCRIPTS, Object
+from .table import PRIVATE_SCRIPT, SCRIPTS, TRAINER_PACKAGES, Object
 
 AGENT = "umbel-silo-agent"
 AGENT_PODS = "app.kubernetes.io/name=umbel-agent"
@@ -137,7 +137,7 @@ class HubWithPods(Hub):
             (job / "job.yaml").write_text(yaml.safe_dump(manifest))
             (job / ".dockerignore").write_text("!decay.txt\n")  # with_rounds.py reads it
             if app.get("script") == SCRIPTS["trainer"]:  # the one journey that installs a framework as a user would
-                (job / "requirements.txt").write_text("keras\njax\n")
+                (job / "requirements.txt").write_text("\n".join(TRAINER_PACKAGES))
             elif app.get("script") == PRIVATE_SCRIPT:
                 (job / "requirements.txt").write_text("\n".join(PACKAGES))
             self._images[key] = self.build(job)

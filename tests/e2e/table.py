@@ -149,6 +149,7 @@ IMPOSSIBLE = {
 ROUNDS = 3
 SILOS = ("east", "north", "south", "west")
 SCRIPTS = {"script": "with_rounds.py", "trainer": "with_trainer.py"}
+TRAINER_PACKAGES = ("keras", "jax", "scipy")
 PRIVATE_SCRIPT = "with_private_trainer.py"  # its journey is in `private.py`
 ANALYSIS = {"results": "Rounded", "columns": {"x": {}, "z": {}}, "steps": [{"glm": {"formula": "z ~ x"}}]}
 IMAGE = "registry.example.org/journeys@sha256:" + "0" * 64

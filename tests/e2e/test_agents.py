@@ -25,7 +25,7 @@ from .backend import CODE
 from .hub_with_agents import CENTER, SERVER_ROOM, HubWithAgents, hub_without_silos
 from .pausing import run_job_with_pauses
 from .run_job import run_job
-from .table import IMAGE, PRIVATE_SCRIPT, SCRIPTS, SILOS, Journey, Object, through
+from .table import IMAGE, PRIVATE_SCRIPT, SCRIPTS, SILOS, TRAINER_PACKAGES, Journey, Object, through
 
 pytestmark = [pytest.mark.api, pytest.mark.process]
 
@@ -62,7 +62,7 @@ def server_room(federation: HubWithAgents, tmp_path_factory: pytest.TempPathFact
             if kind == "analysis":
                 image = registry.push(images.analysis(), kind)
             else:
-                packages = {"trainer": ("keras", "jax", "scipy"), "private": private.PACKAGES}.get(kind, ())
+                packages = {"trainer": TRAINER_PACKAGES, "private": private.PACKAGES}.get(kind, ())
                 image = registry.push_code(CODE, f"journeys-{kind}", *packages)
             subprocess.run([*user.prefix, podman, "pull", "--quiet", image], capture_output=True, check=True)
             return image
