@@ -191,6 +191,28 @@ def test_the_script_is_the_main_module_that_libraries_know(tmp_path: Path, monke
     assert (study.data["silo-1"] / "log").read_text() == "ended"
 
 
+UNCLOSED = """
+import sys
+import numpy as np
+from umbel import script
+
+def note(epoch):  # refers to the globals, so only the garbage collector frees them
+    log.write(f"epoch {epoch}")
+
+for epoch in script.rounds(range(1), dict(w=np.zeros(1)), examples=20):
+    log = open(f"{sys.argv[1]}/log", "w")
+    note(epoch)
+"""
+
+
+@pytest.mark.essential
+def test_a_file_that_the_script_leaves_open_is_written(tmp_path: Path) -> None:
+    study = Study(tmp_path, [1])
+    (study.folder / "unclosed.py").write_text(UNCLOSED)
+    assert study.simulate("unclosed.py", "{data}").outcome == "Complete"
+    assert (study.data["silo-1"] / "log").read_text() == "epoch 0"
+
+
 HELD = """
 import os, pathlib, signal, subprocess, sys
 import numpy as np
