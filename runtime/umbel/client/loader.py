@@ -7,6 +7,7 @@ import gc
 import importlib
 import importlib.util
 import os
+import pkgutil
 import sys
 import traceback
 from collections.abc import Iterable, Iterator
@@ -16,7 +17,7 @@ from types import ModuleType
 
 from umbel.client.evaluation_client import EvaluationClient, defines
 from umbel.common.contracts.script_command import STAND_IN, ScriptCommand
-from umbel.errors import UmbelError
+from umbel.errors import UmbelError, is_library
 from umbel.sdk import seeding
 from umbel.sdk.api import Client, Unsupported
 from umbel.sdk.questions import questions_of
@@ -88,9 +89,7 @@ def load_object(reference: str, paths: Iterable[str] = (), *, field: str = "spec
         field: The manifest's field with the reference, which errors name.
     """
     paths = list(paths)
-    for path in reversed(paths):
-        if path not in sys.path:
-            sys.path.insert(0, path)
+    sys.path[:] = dict.fromkeys([*paths, *sys.path])
     module_name, colon, attribute = reference.partition(":")
     if not colon or not module_name or not attribute:
         raise LoadError(f"{field}: {reference!r} is not of the form module:object; use a value like my.client:app")
@@ -116,7 +115,8 @@ def load_object(reference: str, paths: Iterable[str] = (), *, field: str = "spec
 @contextlib.contextmanager
 def imports_from(folder: str) -> Iterator[None]:
     """Within the block, the modules of this folder are imported from their files as they are now, even if the caller
-    has imported them before. Afterwards the caller's modules, the import path and the command line are as before."""
+    has imported them before, or namesakes from another folder. Afterwards the caller's modules, the import path and
+    the command line are as before."""
     path = list(sys.path)
     arguments = sys.argv
     callers = _remove(folder)
@@ -133,16 +133,21 @@ def imports_from(folder: str) -> Iterator[None]:
 
 
 def _remove(folder: str) -> dict[str, ModuleType]:
-    """Removes the modules of this folder from `sys.modules`, and returns them.
+    """Removes the modules of this folder and their namesakes from `sys.modules`, and returns them.
 
     The running script stays, and so do packages that are installed below the folder, as in ``.venv``.
     """
+    own = {found.name for found in pkgutil.iter_modules([folder])} - {"__main__"}
     removed = {}
     for name, module in list(sys.modules.items()):
         file = getattr(module, "__dict__", {}).get("__file__")  # an attribute might make a lazy module import
-        if isinstance(file, str) and file.startswith(f"{folder}/{name.replace('.', '/')}"):
+        if not isinstance(file, str):
+            continue
+        if file.startswith(f"{folder}/{name.replace('.', '/')}"):
             removed[name] = sys.modules.pop(name)
             _remove_doubtful_bytecode(file)
+        elif name.partition(".")[0] in own and not is_library(file):
+            removed[name] = sys.modules.pop(name)
     return removed
 
 

@@ -78,6 +78,39 @@ def test_a_simulation_leaves_the_modules_that_are_installed_below_its_folder(tmp
     assert sys.modules.pop("installed_below")
 
 
+CONSTANT = """
+import numpy as np, umbel
+from amounts.step import STEP
+
+class Adder(umbel.Client):
+    def initial(self, ctx):
+        return {"w": np.zeros(1, np.float32)}
+
+    def num_examples(self, ctx):
+        return 100
+
+    def fit(self, parameters, ctx):
+        return umbel.Update({"w": parameters["w"] + STEP})
+
+app = Adder()
+"""
+
+
+def test_a_simulation_does_not_train_the_callers_module_of_the_same_name(tmp_path: Path, monkeypatch) -> None:
+    for name, step in (("job", 2), ("other", 5)):
+        (tmp_path / name / "amounts").mkdir(parents=True)
+        (tmp_path / name / "amounts/__init__.py").touch()
+        (tmp_path / name / "amounts/step.py").write_text(f"STEP = {step}")
+        (tmp_path / name / "adder.py").write_text(CONSTANT)
+        monkeypatch.syspath_prepend(tmp_path / name)
+    monkeypatch.chdir(tmp_path / "job")
+    with imports_from(str(tmp_path / "other")):
+        callers = importlib.import_module("adder")
+        run = umbel.simulate(umbel.Job("adder:app", rounds=1), quiet=True)
+        assert run.model["w"].tolist() == [2]
+        assert sys.modules["adder"] is callers
+
+
 @pytest.mark.parametrize("function", ["run", "simulate"])
 def test_a_script_that_starts_a_job_whenever_it_is_imported(tmp_path: Path, function: str) -> None:
     """Otherwise each process of the job would start the job again."""
