@@ -73,7 +73,8 @@ def _add_privacy(job: Conversion, plan: ServerAppPlan) -> None:
     privacy = {"minExamples": 1}
     job.spec["privacy"] = privacy
     job.differences.append(
-        "privacy.minExamples is 1, since an app's weight may count batches. Raise it if it does not."
+        "privacy.minExamples is 1, since an app's weight may count batches. Raise it if it counts examples, or each "
+        "site has to set policy.privacy.minExamples: 1."
     )
     cohort = job.spec["rounds"].get("updates", len(job.spec["silos"]))
     if cohort < Privacy().min_cohort:
