@@ -111,7 +111,7 @@ def test_rounds_with_a_straggler_close_on_time_and_count_its_work(tmp_path: Path
     run = complete(EXAMPLES / "stragglers/job.yaml", tmp_path / "run")
     assert [record["round"] for record in run.history] == list(range(1, job.rounds.total + 1)), "a round was repeated"
     # All of the slow silo's work would take longer than a round: it can only be partial.
-    assert min(record["full"] for record in run.history) >= job.rounds.quorum - 1
+    assert max(record["full"] for record in run.history) == len(job.silos) - 1
     whole = [record for record in run.history if record["invited"] == len(job.silos)]  # all had joined
     kept = [record for record in whole if record["partial"] >= 1 and record["timedOut"] == 0]
     assert len(kept) >= job.rounds.total - 1, "closed before the deadline, with everybody's work in it"
