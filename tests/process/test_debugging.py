@@ -16,6 +16,7 @@ from .harness import PATIENCE, Run, looping, manifest
 pytestmark = pytest.mark.process
 
 PROMPT = "(Pdb) "
+QUIT = "q\ny\n"  # pdb asks whether to quit
 JOB = manifest(app={"client": "debugged:app"}, rounds={"total": 2, "timeoutSeconds": 600}, metrics=[])
 
 
@@ -53,7 +54,7 @@ def person() -> Iterator[Person]:
 
 def test_a_person_looks_round_in_the_training_of_one_silo_and_lets_it_go_on(run: Run, person: Person) -> None:
     run.start(JOB, "--silo", "silo-2", terminal=person.terminal)
-    assert "return umbel.Update" in person.read_until(PROMPT)
+    assert "debugged.py(21)fit()" in person.read_until(PROMPT)
     person.type("p ctx.silo, int(answer + 1)\n")
     assert "('silo-2', 43)" in person.read_until(PROMPT)
     person.type("c\n")
@@ -64,7 +65,7 @@ def test_a_person_looks_round_in_the_training_of_one_silo_and_lets_it_go_on(run:
     assert [(record["full"], record["invited"]) for record in run.history()] == [(3, 3)] * 2
 
 
-@pytest.mark.parametrize("keys", ["\x03", "q\n"], ids=["Ctrl-C", "q"])
+@pytest.mark.parametrize("keys", ["\x03", QUIT], ids=["Ctrl-C", "q"])
 def test_leaving_the_debugger_stops_the_run_and_the_terminal_is_as_it_was(run: Run, person: Person, keys: str) -> None:
     run.start(JOB, "--silo", "silo-2", terminal=person.terminal)
     person.read_until(PROMPT)
@@ -74,7 +75,7 @@ def test_leaving_the_debugger_stops_the_run_and_the_terminal_is_as_it_was(run: R
     assert person.sees_typing()
 
 
-@pytest.mark.parametrize(("keys", "code"), [("c\n", 0), ("q\n", 130), ("\x03", 130)], ids=["c", "q", "Ctrl-C"])
+@pytest.mark.parametrize(("keys", "code"), [("c\n", 0), (QUIT, 130), ("\x03", 130)], ids=["c", "q", "Ctrl-C"])
 def test_a_script_has_the_debugger_too(run: Run, person: Person, keys: str, code: int) -> None:
     run.start(looping("2", "1"), "--silo", "silo-2", terminal=person.terminal)
     person.read_until(PROMPT)

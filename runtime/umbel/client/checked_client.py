@@ -248,7 +248,8 @@ class CheckedClient(Caller):
         failure: dict[str, str] | None
         after_loop = False
         try:
-            result = self._trained(batch) if task.train else (self._evaluated(batch), state)
+            with breakpoints.raising_quit():
+                result = self._trained(batch) if task.train else (self._evaluated(batch), state)
             self._notices.code_failed(False)
             return result
         except Done as done:

@@ -6,11 +6,14 @@ makes the first model, it is an error, so that the user sees it before the train
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import os
 import signal
 import sys
-from collections.abc import Callable
+import traceback
+from bdb import BdbQuit
+from collections.abc import Callable, Iterator
 from types import FrameType
 
 from umbel.sdk.api import Unsupported
@@ -31,6 +34,18 @@ def refuse() -> None:
     """Makes ``breakpoint()`` raise Unsupported, under the same conditions."""
     if not os.environ.get("PYTHONBREAKPOINT") and _no_terminal():
         sys.breakpointhook = _refused
+
+
+@contextlib.contextmanager
+def raising_quit() -> Iterator[None]:
+    """Raises BdbQuit if the user leaves pdb in this block. pdb calls ``sys.exit(1)``, as failing code would."""
+    try:
+        yield
+    except SystemExit as error:
+        frame, _ = list(traceback.walk_tb(error.__traceback__))[-1]
+        if frame.f_globals.get("__name__") == "pdb":
+            raise BdbQuit from None
+        raise
 
 
 def left() -> None:

@@ -20,7 +20,7 @@ from typing import Any
 import numpy as np
 
 from umbel import script
-from umbel.client.environment import shared_imports
+from umbel.client.environment import breakpoints, shared_imports
 from umbel.client.environment.gpu_sharing import release_cache
 from umbel.client.environment.user_process import StartedBy, prepared
 from umbel.client.scripts.start import ScriptStart, SharedModel
@@ -64,7 +64,7 @@ def main() -> int:
     ending_signal = _record_signals()
     process = replace(start.process, tell=lambda kind, text, about: silo.remark(about, text))
     try:
-        with prepared(process), contextlib.ExitStack() as before_loop:
+        with prepared(process), breakpoints.raising_quit(), contextlib.ExitStack() as before_loop:
             before_loop.callback(process.check_gpus)  # `prepared` would do it only at the script's end
             before_loop.enter_context(shared_imports.watched([]))
             if start.place:
