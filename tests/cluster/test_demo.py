@@ -44,7 +44,7 @@ class Shell:
     def __init__(self, folder: Path, environment: Mapping[str, str]) -> None:
         self.folder = folder / "clone"
         self.folder.mkdir()
-        for name in ("Makefile", "hack", "examples", ".venv"):
+        for name in ("Makefile", "hack", "examples", ".python-version", ".venv"):
             (self.folder / name).symlink_to(CHECKOUT / name)
         self.environment = {name: value for name, value in environment.items() if name not in copy.OUTER}
 

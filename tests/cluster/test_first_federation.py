@@ -121,6 +121,7 @@ def hospital(home: Path, release: Registry, network: str, rows: Path, install: s
     """Yields the terminal of a hospital's administrator, who has typed the command ``install``."""
     shutil.copytree(release.folder / "dist", home / "wheels")
     shutil.copy(ROOT / ".venv/bin/uv", home)
+    (home / "python3").symlink_to(Path(sys.executable).resolve())  # or uv would download one
     (trusted := home / ".config/containers/certs.d" / release.host).mkdir(parents=True)
     shutil.copy(release.folder / "trusted/crt", trusted / "ca.crt")
     with engines.rootless_podman(home) as (_, user), release.served_by(["nsenter", network], home.name):
