@@ -109,5 +109,6 @@ def test_a_new_job_is_built_pushed_and_pinned(released: Registry, options: list[
 def test_an_image_that_fails_in_a_pod_is_not_pushed(released: Registry, options: list[str], tmp_path: Path) -> None:
     manifest, image = new_job(released, tmp_path / "lost", "HOME"), f"{released.host}/fl/lost"
     done = released.attempt(UMBEL, "build", manifest, f"--push={image}", *options)
-    assert re.search("would fail in a pod: .*FileNotFoundError.*outside /tmp$", done.stderr), done.stderr
+    message = r"would fail in a pod: .*FileNotFoundError.*outside /tmp\. The build left out patients\.csv; .*$"
+    assert re.search(message, done.stderr), done.stderr
     assert "manifest unknown" in released.attempt("buildah", "pull", "--policy=always", image).stderr
