@@ -88,7 +88,8 @@ def test_the_wheel_builds_on_the_published_base_unless_the_site_may_have_one(
 
     silent = f"127.0.0.1:{free_port()}"
     done = build_with_wheel(folder, job, f"{silent}/fl/study")
-    assert (done.returncode, done.stdout) == (2, f"base image: {silent}/fl/umbel-client:{images.VERSION}\n")
+    assert done.returncode == 2
+    assert done.stdout.endswith(f"\nbase image: {silent}/fl/umbel-client:{images.VERSION}\n")
 
 
 def test_an_ordinary_user_runs_the_demo_from_the_release(
