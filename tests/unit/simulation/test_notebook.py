@@ -78,7 +78,7 @@ def test_a_simulation_leaves_the_modules_that_are_installed_below_its_folder(tmp
     assert sys.modules.pop("installed_below")
 
 
-CONSTANT = """
+ADDER = """
 import numpy as np, umbel
 from amounts.step import STEP
 
@@ -101,7 +101,7 @@ def test_a_simulation_does_not_train_the_callers_module_of_the_same_name(tmp_pat
         (tmp_path / name / "amounts").mkdir(parents=True)
         (tmp_path / name / "amounts/__init__.py").touch()
         (tmp_path / name / "amounts/step.py").write_text(f"STEP = {step}")
-        (tmp_path / name / "adder.py").write_text(CONSTANT)
+        (tmp_path / name / "adder.py").write_text(ADDER)
         monkeypatch.syspath_prepend(tmp_path / name)
     monkeypatch.chdir(tmp_path / "job")
     with imports_from(str(tmp_path / "other")):
