@@ -12,6 +12,7 @@ import sys
 import traceback
 from collections.abc import Iterable, Iterator
 from contextvars import ContextVar
+from importlib.machinery import ModuleSpec, NamespaceLoader
 from pathlib import Path
 from types import ModuleType
 
@@ -137,9 +138,12 @@ def _remove(folder: str) -> dict[str, ModuleType]:
 
     The running script stays, and so do packages that are installed below the folder, as in ``.venv``.
     """
+    modules = dict(sys.modules)
+    namespaces = [name for name, module in modules.items() if _is_users_namespace(module)]
     own = {found.name for found in pkgutil.iter_modules([folder])} - {"__main__"}
-    removed = {}
-    for name, module in list(sys.modules.items()):
+    own |= {name for name in namespaces if os.path.isdir(os.path.join(folder, name))}
+    removed = {name: sys.modules.pop(name) for name in namespaces if name.partition(".")[0] in own}
+    for name, module in modules.items():
         file = getattr(module, "__dict__", {}).get("__file__")  # an attribute might make a lazy module import
         if not isinstance(file, str):
             continue
@@ -149,6 +153,16 @@ def _remove(folder: str) -> dict[str, ModuleType]:
         elif name.partition(".")[0] in own and not is_library(file):
             removed[name] = sys.modules.pop(name)
     return removed
+
+
+def _is_users_namespace(module: object) -> bool:
+    """Whether this is a user's folder without ``__init__.py``. It has no file, but holds its modules as attributes."""
+    spec = getattr(module, "__dict__", {}).get("__spec__")
+    if not isinstance(spec, ModuleSpec) or not isinstance(spec.loader, NamespaceLoader):
+        return False
+    with contextlib.suppress(KeyError):  # the path is computed from the parent, which someone may have removed
+        return not any(map(is_library, spec.submodule_search_locations or ()))
+    return True
 
 
 def _remove_doubtful_bytecode(source: str) -> None:

@@ -96,10 +96,13 @@ app = Adder()
 """
 
 
-def test_a_simulation_does_not_train_the_callers_module_of_the_same_name(tmp_path: Path, monkeypatch) -> None:
+@pytest.mark.parametrize("marker", ["__init__.py", "README"])
+def test_a_simulation_does_not_train_the_callers_module_of_the_same_name(
+    tmp_path: Path, monkeypatch, marker: str
+) -> None:
     for name, step in (("job", 2), ("other", 5)):
         (tmp_path / name / "amounts").mkdir(parents=True)
-        (tmp_path / name / "amounts/__init__.py").touch()
+        (tmp_path / name / "amounts" / marker).touch()
         (tmp_path / name / "amounts/step.py").write_text(f"STEP = {step}")
         (tmp_path / name / "adder.py").write_text(ADDER)
         monkeypatch.syspath_prepend(tmp_path / name)
@@ -109,6 +112,17 @@ def test_a_simulation_does_not_train_the_callers_module_of_the_same_name(tmp_pat
         run = umbel.simulate(umbel.Job("adder:app", rounds=1), quiet=True)
         assert run.model["w"].tolist() == [2]
         assert sys.modules["adder"] is callers
+
+
+def test_a_simulation_sees_an_edit_in_a_folder_without_an_init_file(tmp_path: Path, monkeypatch) -> None:
+    (tmp_path / "sizes/fixed").mkdir(parents=True)
+    (tmp_path / "adder.py").write_text(
+        ADDER.replace("from amounts.step import STEP", "from sizes.fixed import step\nSTEP = step.STEP")
+    )
+    monkeypatch.chdir(tmp_path)
+    for step in (2, 30):
+        (tmp_path / "sizes/fixed/step.py").write_text(f"STEP = {step}")
+        assert umbel.simulate(umbel.Job("adder:app", rounds=1), quiet=True).model["w"].tolist() == [step]
 
 
 @pytest.mark.parametrize("function", ["run", "simulate"])
