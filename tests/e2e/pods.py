@@ -33,6 +33,7 @@ from .table import PRIVATE_SCRIPT, SCRIPTS, TRAINER_PACKAGES, Object
 
 AGENT = "umbel-silo-agent"
 AGENT_PODS = "app.kubernetes.io/name=umbel-agent"
+TORCH = ("torch", "transformers", "accelerate", "peft")  # one layer for all tests, so it is pushed and pulled once
 
 
 class HubWithPods(Hub):
@@ -140,7 +141,7 @@ class HubWithPods(Hub):
                 (job / "requirements.txt").write_text("\n".join(TRAINER_PACKAGES))
             elif app.get("script") == PRIVATE_SCRIPT:
                 (job / "requirements.txt").write_text("\n".join(PACKAGES))
-            self._images[key] = self.build(job)
+            self._images[key] = self.build(job, frameworks=TORCH if app.get("script") == PRIVATE_SCRIPT else ())
         app["image"] = self._images[key]
 
     def start(self, manifest: Object) -> None:

@@ -24,7 +24,7 @@ from .cohort import run_study
 from .cohort_in_pods import add_image, check_by_helm, hospital_in_pods
 from .hub_backend import person
 from .pausing import run_job_with_pauses
-from .pods import HubWithPods, installed_hub
+from .pods import TORCH, HubWithPods, installed_hub
 from .run_job import run_job
 from .table import OFFER, POLICY, SILOS, Journey, Object, through
 
@@ -32,7 +32,6 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(3000)]  # the first test 
 
 Administrator = Callable[..., str]  # runs `umbel agent` with these words
 
-TORCH = ("torch", "transformers", "accelerate", "peft")  # one layer for both tests, so it is pushed and pulled once
 MIXED = {"clinic": "examples-1", "hospital": "examples-2", "desktop": "examples-3", "center": "examples-1"}
 MANUAL = {"images": ["*"], "scripts": ["train.py --data {data} --epochs ? --lr {lr}"]}
 
@@ -89,6 +88,7 @@ def test_an_evaluation_is_submitted_to_a_silo_that_requires_masks(hub: HubWithPo
     assert not (tmp_path / "model").exists()
 
 
+@pytest.mark.frameworks
 @pytest.mark.usefixtures("four_silos")
 def test_a_trainer_with_differential_privacy(hub: HubWithPods) -> None:
     private.run_job(hub)
