@@ -161,13 +161,15 @@ def check_an_authors_loop(shell: Shell) -> None:
     uid, image = shell.run(job).split()
 
     assert "has submitted" in shell.attempt(submit).stdout  # the job is the administrator's
+    assert "add --yes" in shell.attempt(f"{submit} --replace").stdout
     code.write_text(f"import no_such_package\n{text}")
-    assert shell.attempt(f"{submit} --replace").returncode == 2
+    broken = shell.attempt(f"{submit} --replace --yes")
+    assert (broken.returncode, "no_such_package" in broken.stdout) == (2, True), broken.stdout
     assert shell.run(job).split() == [uid, image]
 
     code.write_text(f"{text}# one changed line\n")
     readers = count_reading_pods(shell)
-    said = shell.run(f"{submit} --replace --out runs/edited")
+    said = shell.run(f"{submit} --replace --yes --out runs/edited")
     assert "earlier jobs named penguins have left 1 volume" in said
     assert "warning" not in said
     assert count_reading_pods(shell) == readers + 1
