@@ -22,6 +22,12 @@ TEST_SILOS = [{"name": name, "dataset": name, "role": "Evaluate"} for name in ("
 BY_SILO = {"bySilo": True}
 
 
+@pytest.fixture(autouse=True)
+def own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A simulation imports the modules below its folder again, and only pytest can import this one."""
+    monkeypatch.chdir(tmp_path)
+
+
 def simulated(
     out: Path, silos: list[dict[str, Any]], client: str = "site_clients:app", total: int = 2, **spec: Any
 ) -> list[Any]:
@@ -165,9 +171,8 @@ for step in script.rounds(range(4), model, examples=20, every=2):
 @pytest.mark.process
 @pytest.mark.parametrize(("training", "total", "losses"), [(TRAINING, 3, [102, 104]), ([], 0, [100])])
 def test_a_script_only_validates_in_a_test_silo(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, training: list[Any], total: int, losses: list[float]
+    tmp_path: Path, training: list[Any], total: int, losses: list[float]
 ) -> None:
-    monkeypatch.chdir(tmp_path)
     Path("train.py").write_text(SCRIPT)
     job = umbel.Job(script="train.py", silos=[*training, TEST_SILOS[0]], rounds=total, results=BY_SILO)
     assert umbel.simulate(job, out=tmp_path / "out", quiet=True).outcome == "Complete"
