@@ -1,5 +1,5 @@
 """The time that `umbel submit` takes from one changed line to the model and report, on the demo, compared with an
-earlier commit (0.8.0 or later).
+earlier commit (0.11.0 or later).
 
     make demo && . runs/demo/env
     python benchmarks/edit_to_result.py COMMIT [--repeat N]
