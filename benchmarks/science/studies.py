@@ -17,7 +17,7 @@ import numpy as np
 import yaml
 
 import umbel
-from umbel.client.loader import imports_from
+from umbel.client.environment.job_modules import imports_from
 
 HERE = Path(__file__).parent
 SYNTHETIC = HERE.parents[1] / "examples" / "synthetic"

@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 import umbel
-from umbel.client.loader import imports_from
+from umbel.client.environment.job_modules import imports_from
 from umbel.flower import FlowerError, federate
 from umbel.sdk.context import call_of
 

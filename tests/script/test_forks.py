@@ -8,6 +8,7 @@ import socket
 import subprocess
 import sys
 import textwrap
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
@@ -211,6 +212,37 @@ def test_a_file_that_the_script_leaves_open_is_written(tmp_path: Path) -> None:
     (study.folder / "unclosed.py").write_text(UNCLOSED)
     assert study.simulate("unclosed.py", "{data}").outcome == "Complete"
     assert (study.data["silo-1"] / "log").read_text() == "epoch 0"
+
+
+@pytest.mark.essential
+def test_a_file_that_a_failing_script_leaves_open_is_written(tmp_path: Path) -> None:
+    study = Study(tmp_path, [1])
+    (study.folder / "unclosed.py").write_text(f"{UNCLOSED}    assert 'data-1' not in sys.argv[1]\n")
+    assert study.simulate("unclosed.py", "{data}").outcome == "Failed"
+    assert (study.data["silo-1"] / "log").read_text() == "epoch 0"
+
+
+STEPPING = """
+import numpy as np
+from umbel import script
+from amount import STEP
+
+model = dict(w=np.zeros(1))
+for epoch in script.rounds(range(1), model, examples=20):
+    model["w"] += STEP
+"""
+
+
+@pytest.mark.essential
+def test_an_edit_of_the_same_size_and_second_takes_effect(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)
+    study = Study(tmp_path, [1])
+    (study.folder / "stepping.py").write_text(STEPPING)
+    second = time.time() + 3600  # however slow the test is, no bytecode is written after this second
+    for step in (1, 2):
+        (study.folder / "amount.py").write_text(f"STEP = {step}")
+        os.utime(study.folder / "amount.py", (second, second))
+        assert study.simulate("stepping.py", "{data}").model["w"].tolist() == [step]
 
 
 HELD = """

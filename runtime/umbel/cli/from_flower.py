@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 
-from umbel.client.loader import imports_from
+from umbel.client.environment.job_modules import imports_from
 from umbel.errors import CliError
 from umbel.frameworks.flower.conversion import convert
 from umbel.frameworks.flower.library import FlowerError

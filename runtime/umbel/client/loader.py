@@ -2,23 +2,19 @@
 
 from __future__ import annotations
 
-import contextlib
-import gc
 import importlib
 import importlib.util
 import os
-import pkgutil
 import sys
 import traceback
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from contextvars import ContextVar
-from importlib.machinery import ModuleSpec, NamespaceLoader
 from pathlib import Path
 from types import ModuleType
 
 from umbel.client.evaluation_client import EvaluationClient, defines
 from umbel.common.contracts.script_command import STAND_IN, ScriptCommand
-from umbel.errors import UmbelError, is_library
+from umbel.errors import UmbelError
 from umbel.sdk import seeding
 from umbel.sdk.api import Client, Unsupported
 from umbel.sdk.questions import questions_of
@@ -111,97 +107,6 @@ def load_object(reference: str, paths: Iterable[str] = (), *, field: str = "spec
         _check_not_hidden(field, module, paths)
         raise LoadError(f"{field}: module {module_name} has no {attribute!r}; define it there")
     return found
-
-
-@contextlib.contextmanager
-def imports_from(folder: str) -> Iterator[None]:
-    """Within the block, the modules of this folder are imported from their files as they are now, even if the caller
-    has imported them before, or namesakes from another folder. Afterwards the caller's modules, the import path and
-    the command line are as before."""
-    path = list(sys.path)
-    arguments = sys.argv
-    callers = _remove(folder)
-    importlib.invalidate_caches()
-    _garbage.note_size()
-    try:
-        yield
-    finally:
-        sys.path[:] = path
-        sys.argv = arguments
-        _remove(folder)
-        sys.modules.update(callers)
-        _garbage.collect()
-
-
-def _remove(folder: str) -> dict[str, ModuleType]:
-    """Removes the modules of this folder and their namesakes from `sys.modules`, and returns them.
-
-    The running script stays, and so do packages that are installed below the folder, as in ``.venv``.
-    """
-    modules = dict(sys.modules)
-    namespaces = [name for name, module in modules.items() if _is_users_namespace(module)]
-    own = {found.name for found in pkgutil.iter_modules([folder])} - {"__main__"}
-    own |= {name for name in namespaces if os.path.isdir(os.path.join(folder, name))}
-    removed = {name: sys.modules.pop(name) for name in namespaces if name.partition(".")[0] in own}
-    for name, module in modules.items():
-        file = getattr(module, "__dict__", {}).get("__file__")  # an attribute might make a lazy module import
-        if not isinstance(file, str):
-            continue
-        if file.startswith(f"{folder}/{name.replace('.', '/')}"):
-            removed[name] = sys.modules.pop(name)
-            _remove_doubtful_bytecode(file)
-        elif name.partition(".")[0] in own and not is_library(file):
-            removed[name] = sys.modules.pop(name)
-    return removed
-
-
-def _is_users_namespace(module: object) -> bool:
-    """Whether this is a user's folder without ``__init__.py``. It has no file, but holds its modules as attributes."""
-    spec = getattr(module, "__dict__", {}).get("__spec__")
-    if not isinstance(spec, ModuleSpec) or not isinstance(spec.loader, NamespaceLoader):
-        return False
-    with contextlib.suppress(KeyError):  # the path is computed from the parent, which someone may have removed
-        return not any(map(is_library, spec.submodule_search_locations or ()))
-    return True
-
-
-def _remove_doubtful_bytecode(source: str) -> None:
-    """Python recognises an edit by the file's size and its time in whole seconds. So bytecode that was written right
-    after its source could hide a second edit, such as 0.1 to 0.2 by a script."""
-    with contextlib.suppress(OSError):
-        cached = importlib.util.cache_from_source(source)
-        if os.path.getmtime(cached) < os.path.getmtime(source) + 1:
-            os.unlink(cached)
-
-
-class _Garbage:
-    """A removed module keeps its data until a full garbage collection, which Python starts by the number of objects
-    and not by their size. One can take longer than a small simulation, so it is made only if the process has grown."""
-
-    GROWTH = 16 << 20  # bytes
-
-    def __init__(self) -> None:
-        self._least = 0
-
-    def note_size(self) -> None:
-        """What the caller has freed since the last simulation would otherwise hide the growth in the next."""
-        self._least = min(self._least, _resident_bytes() or 0)
-
-    def collect(self) -> None:
-        size = _resident_bytes()
-        if size is None or size > self._least + self.GROWTH:
-            gc.collect()
-            self._least = _resident_bytes() or 0
-
-
-_garbage = _Garbage()
-
-
-def _resident_bytes() -> int | None:
-    try:
-        return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
-    except OSError:
-        return None
 
 
 def _import(name: str) -> ModuleType:

@@ -13,7 +13,8 @@ import pytest
 import umbel
 from umbel.cli.dry_run import render_plan
 from umbel.cli.main import run
-from umbel.client.loader import imports_from, load
+from umbel.client.environment.job_modules import imports_from
+from umbel.client.loader import load
 from umbel.runner.planning.first_steps import first_steps
 from umbel.runner.planning.option_checks import read_job
 from umbel.sdk.step_counter import TRIAL_STEPS

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import importlib
 import re
 import sys
@@ -11,7 +12,8 @@ import numpy as np
 import pytest
 
 import umbel
-from umbel.client.loader import LoadError, imports_from
+from umbel.client.environment.job_modules import imports_from
+from umbel.client.loader import LoadError
 from umbel.client.loader import load as load_client
 from umbel.errors import CliError
 from umbel.job import JobError, load
@@ -123,6 +125,78 @@ def test_a_simulation_sees_an_edit_in_a_folder_without_an_init_file(tmp_path: Pa
     for step in (2, 30):
         (tmp_path / "sizes/fixed/step.py").write_text(f"STEP = {step}")
         assert umbel.simulate(umbel.Job("adder:app", rounds=1), quiet=True).model["w"].tolist() == [step]
+
+
+@pytest.mark.parametrize("place", ["job/src", "job/lib/deep", "common"])
+def test_a_simulation_sees_an_edit_in_a_folder_that_the_job_adds_to_the_path(
+    tmp_path: Path, monkeypatch, place: str
+) -> None:
+    (tmp_path / "job").mkdir()
+    (tmp_path / place).mkdir(parents=True)
+    adding = f"import sys\nsys.path.insert(0, '../{place}')\nfrom amount import STEP"
+    (tmp_path / "job/adder.py").write_text(ADDER.replace("from amounts.step import STEP", adding))
+    monkeypatch.chdir(tmp_path / "job")
+    for step in (2, 30):
+        (tmp_path / place / "amount.py").write_text(f"STEP = {step}")
+        assert umbel.simulate(umbel.Job("adder:app", rounds=1), quiet=True).model["w"].tolist() == [step]
+
+
+@pytest.mark.parametrize(
+    ("elsewhere", "marker"), [("site-packages", "__init__.py"), ("other", "README"), ("job/src", "README")]
+)
+def test_a_package_that_the_caller_has_imported_does_not_hide_the_jobs(
+    tmp_path: Path, monkeypatch, elsewhere: str, marker: str
+) -> None:
+    for folder, step, file in ((elsewhere, 5, "__init__.py"), ("job", 2, marker)):
+        (tmp_path / folder / "amounts").mkdir(parents=True)
+        (tmp_path / folder / "amounts" / file).touch()
+        (tmp_path / folder / "amounts/step.py").write_text(f"STEP = {step}")
+    (tmp_path / "job/adder.py").write_text(ADDER)
+    monkeypatch.chdir(tmp_path / "job")
+    with imports_from(str(tmp_path / elsewhere)):
+        with monkeypatch.context() as while_importing:
+            while_importing.syspath_prepend(tmp_path / elsewhere)
+            callers = importlib.import_module("amounts.step")
+        assert umbel.simulate(umbel.Job("adder:app", rounds=1), quiet=True).model["w"].tolist() == [2]
+        assert sys.modules["amounts.step"] is callers
+
+
+LOGGING = """
+import numpy as np, umbel
+
+class Logging(umbel.Client):
+    def __init__(self):
+        self.logs, self.cycle = dict(), self
+
+    def initial(self, ctx):
+        return dict(w=np.zeros(1, np.float32))
+
+    def num_examples(self, ctx):
+        return 100
+
+    def fit(self, parameters, ctx):
+        if ctx.silo not in {logs}:
+            {logs}[ctx.silo] = open(f"{folder}/{{ctx.silo}}.log", "w")
+        {logs}[ctx.silo].write(str(ctx.round))
+        return umbel.Update(dict(w=parameters["w"] + 1))
+
+logs = dict()
+app = Logging()
+"""
+
+
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
+@pytest.mark.parametrize("logs", ["logs", "self.logs"])
+def test_a_file_that_a_client_leaves_open_is_written(tmp_path: Path, monkeypatch, logs: str) -> None:
+    (tmp_path / "logging_client.py").write_text(LOGGING.format(logs=logs, folder=tmp_path))
+    monkeypatch.chdir(tmp_path)
+    gc.disable()  # a collection that happens to run during the simulation would hide the fault
+    try:
+        umbel.simulate(umbel.Job("logging_client:app", rounds=3), quiet=True)
+    finally:
+        gc.enable()
+    gc.collect()
+    assert (tmp_path / "silo-1.log").read_text() == "123"
 
 
 @pytest.mark.parametrize("function", ["run", "simulate"])

@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from umbel.client.loader import imports_from
+from umbel.client.environment.job_modules import imports_from
 
 BENCHMARK = Path(__file__).resolve().parents[3] / "benchmarks" / "outcomes"
 TOLERANCE = 0.03

@@ -8,7 +8,8 @@ import numpy as np
 import pytest
 
 from umbel.client import initial
-from umbel.client.loader import imports_from, load
+from umbel.client.environment.job_modules import imports_from
+from umbel.client.loader import load
 from umbel.core.task_batch import JoinedJob, TaskBatch
 from umbel.job import Silo, Strategy
 from umbel.sdk.api import Client

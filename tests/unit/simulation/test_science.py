@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from umbel.client.loader import imports_from
+from umbel.client.environment.job_modules import imports_from
 
 BENCHMARK = Path(__file__).resolve().parents[3] / "benchmarks" / "science"
 Study = Callable[..., dict[str, float]]

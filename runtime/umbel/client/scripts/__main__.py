@@ -20,7 +20,7 @@ from typing import Any
 import numpy as np
 
 from umbel import script
-from umbel.client.environment import breakpoints, shared_imports
+from umbel.client.environment import breakpoints, job_modules, shared_imports
 from umbel.client.environment.gpu_sharing import release_cache
 from umbel.client.environment.user_process import StartedBy, prepared
 from umbel.client.scripts.start import ScriptStart, SharedModel
@@ -66,6 +66,7 @@ def main() -> int:
     try:
         with prepared(process), breakpoints.raising_quit(), contextlib.ExitStack() as before_loop:
             before_loop.callback(process.check_gpus)  # `prepared` would do it only at the script's end
+            before_loop.callback(job_modules.remove_doubtful_bytecode)
             before_loop.enter_context(shared_imports.watched([]))
             if start.place:
                 from umbel.script.rank_link import RankLink  # imports torch
@@ -81,6 +82,7 @@ def main() -> int:
                 silo.before_waiting = release_cache
             script._run = EvaluatingRun(silo) if start.role == "Evaluate" else LoopRun(silo)
             _run_as_main(file)
+            job_modules.remove_doubtful_bytecode()  # of what the loop has imported
     except KeyboardInterrupt:
         raise
     except BaseException as error:

@@ -12,7 +12,8 @@ from collections.abc import Callable
 from dataclasses import asdict, replace
 from pathlib import Path
 
-from umbel.client.loader import imports_from, load
+from umbel.client.environment.job_modules import imports_from
+from umbel.client.loader import load
 from umbel.common import files
 from umbel.common.contracts import table_environment, trial_messages
 from umbel.common.contracts.gain_baselines import BaselineMetrics, MetricExtremes, TrialMetrics, needs_trials

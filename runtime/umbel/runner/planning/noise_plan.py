@@ -9,8 +9,9 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from umbel.aggregation.member_dp import deviation
+from umbel.client.environment.job_modules import imports_from
 from umbel.client.environment.user_process import StartedBy
-from umbel.client.loader import LoadError, imports_from, load
+from umbel.client.loader import LoadError, load
 from umbel.client.scripts.client import ScriptClient
 from umbel.core import example_dp
 from umbel.errors import CliError, described

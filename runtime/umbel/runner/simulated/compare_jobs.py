@@ -12,6 +12,7 @@ from typing import Any
 import yaml
 
 from umbel.client import loader
+from umbel.client.environment.job_modules import imports_from
 from umbel.errors import CliError
 from umbel.job import FederatedJob, JobError
 from umbel.manifest.checks.consistency import released
@@ -125,7 +126,7 @@ def _read(
 def _check_loads(client: str, path: Path) -> None:
     folder = str(path.resolve().parent)
     try:
-        with loader.imports_from(folder):
+        with imports_from(folder):
             loader.load(client, [folder])
     except loader.LoadError as error:
         raise CliError(f"{path}: {error}") from error

@@ -6,7 +6,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from umbel.client.loader import LoadError, imports_from, load_app
+from umbel.client.environment.job_modules import imports_from
+from umbel.client.loader import LoadError, load_app
 from umbel.common import files
 from umbel.common.contracts import job_states
 from umbel.core.questions.asking import reason_of

@@ -14,8 +14,9 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from umbel.aggregation.departures import explain_once
+from umbel.client.environment.job_modules import imports_from
 from umbel.client.environment.user_process import StartedBy
-from umbel.client.loader import LoadError, imports_from, load
+from umbel.client.loader import LoadError, load
 from umbel.client.scripts.client import ScriptClient
 from umbel.client.scripts.process import script_environment
 from umbel.common import files
