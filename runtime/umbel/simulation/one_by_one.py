@@ -10,6 +10,7 @@ same seeds, before it trains or evaluates.
 from __future__ import annotations
 
 import contextlib
+import gc
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
@@ -102,6 +103,11 @@ class OneByOne(Clients, Caller):
         self._lasting = lasting or bool(plan.silos)
         self._counts_first = True  # until it is seen that counting leaves nothing on the object
         self._counting = ExampleCounter(self._count, self.job.seed, repeatable=not self._lasting)
+
+    def close(self) -> None:
+        """Keeps the text of files that the clients have left open. Python closes the layers of a file in a reference
+        cycle in the wrong order, and drops its buffer, unless the file has lived through one garbage collection."""
+        gc.collect(0)
 
     def _batch_size(self, most: int) -> int:
         nbytes = self.job.model.nbytes * (RECORDED if self._participant.records else 1)

@@ -48,6 +48,7 @@ from umbel.sizing.machine import name_memory_limit
 
 POLL_SECONDS = 0.02  # between two looks at whether the round is about to close
 END_SECONDS = 30.0  # for the exit handlers of a script that has come to its end
+EXIT_SECONDS = 5  # for a script that has failed, before it is killed
 LOG = "script.log"
 
 
@@ -181,6 +182,8 @@ class ScriptProcess:
         message = self._connection.receive()
         if not isinstance(message, EndedBadly):
             return message
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            self._process.wait(EXIT_SECONDS)  # it flushes the files that it has left open, such as its log
         if self._has_terminal and message.exception == BdbQuit.__name__:
             raise BdbQuit
         if code := look_up(message.code):
