@@ -59,6 +59,8 @@ def compute_logits(patients: pd.DataFrame) -> np.ndarray:
 
 
 def test_the_model_predicts_and_is_tested_at_a_new_clinic(capsys: pytest.CaptureFixture[str]) -> None:
+    with Path("job.yaml").open("a") as job:
+        job.write("  seed: 0\n")  # without it, the AUC varies around that of the guide
     assert "Complete: 10 rounds" in run_console_block(0)
 
     variables = runpy.run_path("predict.py")
