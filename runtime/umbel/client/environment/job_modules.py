@@ -10,7 +10,7 @@ import os
 import pkgutil
 import sys
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from importlib.machinery import ModuleSpec, NamespaceLoader
 from pathlib import Path
 
@@ -28,14 +28,14 @@ def imports_from(folder: str) -> Iterator[None]:
     arguments = sys.argv
     callers = dict(sys.modules)
     folders = [os.path.abspath(folder), os.path.abspath(os.path.join(folder, "src"))]  # the import path of an image
-    _forget(_find_own(folders) | _find_namesakes(folders))
+    _forget(folders)
     importlib.invalidate_caches()
     _garbage.note_size()
     try:
         yield
     finally:
         added = map(os.path.abspath, Counter(sys.path) - Counter(path))
-        _forget(_find_own([*folders, *(entry for entry in added if not is_library(entry))]) | _find_namesakes(folders))
+        _forget(folders, added=[entry for entry in added if not is_library(entry)])
         sys.path[:] = path
         sys.argv = arguments
         sys.modules.update({name: module for name, module in callers.items() if name not in sys.modules})
@@ -46,42 +46,48 @@ def remove_doubtful_bytecode() -> None:
     """Python recognises an edit by the file's size and its time in whole seconds. So bytecode that was written right
     after its source could hide a second edit, such as 0.1 to 0.2 by a script. This removes it for the user's modules
     that this process has imported."""
-    for source in _users_files().values():
+    _remove_doubtful_bytecode(_users_files())
+
+
+def _remove_doubtful_bytecode(files: Mapping[str, str]) -> None:
+    for source in files.values():
         with contextlib.suppress(OSError):
             cached = importlib.util.cache_from_source(source)
             if os.path.getmtime(cached) < os.path.getmtime(source) + 1:
                 os.unlink(cached)
 
 
-def _forget(names: set[str]) -> None:
-    remove_doubtful_bytecode()
-    for name in names:
+def _forget(folders: Sequence[str], added: Sequence[str] = ()) -> None:
+    """Removes the modules of all these folders from `sys.modules`, and the namesakes of those in ``folders``."""
+    files = _users_files()
+    _remove_doubtful_bytecode(files)
+    for name in _find_own([*folders, *added], files) | _find_namesakes(folders, files):
         del sys.modules[name]
 
 
-def _find_own(folders: Sequence[str]) -> set[str]:
+def _find_own(folders: Sequence[str], files: Mapping[str, str]) -> set[str]:
     """Returns the imported modules of these folders, but not the running script, or packages in a ``.venv`` there."""
 
     def places(name: str) -> tuple[str, ...]:
         return tuple(os.path.join(folder, *name.split(".")) for folder in folders)
 
-    files = {name for name, file in _users_files().items() if os.path.normpath(file).startswith(places(name))}
+    modules = {name for name, file in files.items() if os.path.normpath(file).startswith(places(name))}
     namespaces = {
         name
         for name, module in list(sys.modules.items())
         if _is_users_namespace(module) and any(map(os.path.isdir, places(name)))
     }
-    return (files | namespaces) - {"__main__"}
+    return (modules | namespaces) - {"__main__"}
 
 
-def _find_namesakes(folders: Sequence[str]) -> set[str]:
+def _find_namesakes(folders: Sequence[str], files: Mapping[str, str]) -> set[str]:
     """Returns the imported modules that have the name of a module in these folders.
 
     An installed package counts only if a new process would find the job's in its place. That takes a file or an
     ``__init__.py`` in the first folder, which leads the import path.
     """
     names = {found.name for found in pkgutil.iter_modules(folders[:1])}
-    for name in {name.partition(".")[0] for name in _users_files()}:
+    for name in {name.partition(".")[0] for name in files}:
         places = [os.path.join(folder, name) for folder in folders]
         if any(os.path.isdir(place) or os.path.isfile(f"{place}.py") for place in places):
             names.add(name)
