@@ -9,8 +9,6 @@ Memory and bytes: a real silo fine-tunes distilgpt2, which is downloaded, with l
 silo reports its memory as metrics, which have three digits. Needs Linux.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import gc

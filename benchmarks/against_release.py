@@ -8,8 +8,6 @@ silos the mean, which includes the checkpoint, and in a simulation the median. `
 of the simulation.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import statistics

@@ -7,8 +7,6 @@ Each measurement is a process of its own with one thread, in which the program a
 are CPU seconds.
 """
 
-from __future__ import annotations
-
 import argparse
 import functools
 import multiprocessing

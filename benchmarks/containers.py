@@ -6,8 +6,6 @@ IMAGE is Umbel's client image. The workload is that of `rounds.py`, and the two 
 of all processes of a round without containers, and ``relays`` what the containers' runners add to that.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import statistics

@@ -12,8 +12,6 @@ these counts can be used to judge a change even on a busy machine.
 At the end a second operator is started, and the first one is killed. The takeover lasts until the second is ready.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

@@ -19,8 +19,6 @@ With ``--idle-bytes`` the devices are real `umbel client` processes, one for eac
 the bytes that each transfers in an hour; helpers/idle_devices.py describes the method.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

@@ -10,8 +10,6 @@ head on a frozen, pretrained ResNet-18; it runs only if asked for, needs timm, a
 each ε; it runs only if asked for, and downloads the weights.
 """
 
-from __future__ import annotations
-
 import argparse
 import statistics
 import time

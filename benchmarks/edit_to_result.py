@@ -10,8 +10,6 @@ versions take turns, and the figures are medians. Only the command is the earlie
 demo's hub, silos and client image.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

@@ -9,8 +9,6 @@ and once ending it itself. Only the round depends on the machine's load: real se
 the same job behind a load balancer that cuts each connection after 30 s. Needs Linux.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

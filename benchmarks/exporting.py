@@ -8,8 +8,6 @@ the sampled peak of all processes, above that of a script that has only imported
 unchanged pages of mapped files, which belong to the kernel's cache.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

@@ -6,8 +6,6 @@ A script trains a head in two real silos. Memory is the sampled peak of all of a
 server's start, which runs the script up to its loop. The aim is at most 1.1 times the head's bytes and server memory.
 """
 
-from __future__ import annotations
-
 import argparse
 import tempfile
 from pathlib import Path

@@ -8,8 +8,6 @@ and receives two updates at a time. If the machine's cores cannot fill the links
 A round lasts from its opening to that of the next, so it includes the checkpoint. The last such round is measured.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 

@@ -5,8 +5,6 @@
 Each silo waits for S seconds in place of training, and reports the loss and an AUC. With 0, a round is only overhead.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import statistics

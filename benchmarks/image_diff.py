@@ -5,8 +5,6 @@
 For each size of the weights' layer, it compares images that differ in one line, and images whose weights differ too.
 """
 
-from __future__ import annotations
-
 import argparse
 import gzip
 import hashlib

@@ -15,8 +15,6 @@ Memory is the sampled peak of all of a party's processes, without mapped files.
 ``CPU s`` is that of one round, with its checkpoint: the median of all rounds but the first and last.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import json

@@ -6,8 +6,6 @@ The server has the variables of a pod. The figures are medians, from its start u
 has the initial model. ``CPU`` is that of the server and its children.
 """
 
-from __future__ import annotations
-
 import argparse
 import statistics
 import tempfile

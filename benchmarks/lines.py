@@ -9,8 +9,6 @@ and up. The second has many silos at once: how many updates were whole at the de
 compares rounds of four silos with 100 MB at 100 Mbit/s, with model and updates as Int8 and as they are.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import subprocess

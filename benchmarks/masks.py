@@ -6,8 +6,6 @@
 last masked word, against the client of Flower's SecAgg+. ``unmasking``: the server's CPU time after dropouts.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import statistics

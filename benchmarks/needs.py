@@ -8,8 +8,6 @@ value should lie between the first and the last, and above two thirds of the thi
 subtracted, and its checkpoints are left out.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import tempfile

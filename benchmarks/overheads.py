@@ -9,8 +9,6 @@ one if the processor's cores share their power. The lines are measured in turns,
 also those of the ratios, which are taken within each turn.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import statistics

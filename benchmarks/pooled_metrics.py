@@ -3,8 +3,6 @@
 python benchmarks/pooled_metrics.py [--rows 1000000] [--repeats 7]
 """
 
-from __future__ import annotations
-
 import argparse
 import time
 import tracemalloc

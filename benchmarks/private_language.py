@@ -4,8 +4,6 @@ It answers a generated customer's message with the name of a team. The held-out 
 same phrases. The budget is that of a job with four rounds that publishes its loss.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 import tempfile

@@ -4,8 +4,6 @@ The model has the width of SmolLM2-135M, with a fifth of its layers and of its v
 same 16 texts, on one thread. Memory is what a step adds to the process at its peak, so this needs Linux.
 """
 
-from __future__ import annotations
-
 import copy
 import ctypes
 import gc

@@ -8,8 +8,6 @@ the rounds after the first, for the server and the devices together. A real devi
 once for each task, which the last line measures.
 """
 
-from __future__ import annotations
-
 import argparse
 import runpy
 import shutil

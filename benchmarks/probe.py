@@ -6,8 +6,6 @@ The probe is the first process of the job's own container, so no further contain
 which here looks at this machine, and the runner's import of the code that judges its report. A round has neither.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -9,8 +9,6 @@ Each job has 24 rounds, whose training can stop at any step.
 - One slow center: queues take a minute, one center needs five hours a round and the others one. There is no time limit.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from importlib import import_module

@@ -8,8 +8,6 @@ libraries. A first build of each job, which is not counted, fills the caches. Th
 are medians. The builder's store and the registry are temporary, and need three times the large image's size.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import resource

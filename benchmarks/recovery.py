@@ -13,8 +13,6 @@ runs two more silos. The images are already loaded.
   because one write would report several shorter rounds at once.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import signal

@@ -9,8 +9,6 @@ processes over plain sockets. ``RSS`` is the server's peak, ``CPU s`` is that of
 and all processes, with their start.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import socket

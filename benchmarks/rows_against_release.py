@@ -6,8 +6,6 @@ The table is that of `snapshots.py`. Both versions run at the same time on one c
 slows both alike. Each time is that of a whole process, with its imports, and without the database's own work.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import subprocess

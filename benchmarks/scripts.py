@@ -7,8 +7,6 @@ script's epochs of 200 small steps alternate with plain ones. The added time is 
 outside their steps, since the steps themselves vary by more than the aim.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import json

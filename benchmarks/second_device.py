@@ -6,8 +6,6 @@ The device is the stand-in of the tests, which computes in host memory and count
 round with a correction is compared with one without. Needs a C++ compiler.
 """
 
-from __future__ import annotations
-
 import argparse
 import importlib
 import sys

@@ -6,8 +6,6 @@ Each scan has a mask and a prediction of one byte a voxel, and is measured by vo
 what Python and NumPy have allocated, the scans included.
 """
 
-from __future__ import annotations
-
 import argparse
 import time
 import tracemalloc

@@ -7,8 +7,6 @@ one, down and up, and in brackets divided by those of bfloat16. A silo is idle w
 ``--mbit`` so that the job to compare with is idle for half of its time. The first run downloads the model.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 from typing import Any

@@ -7,8 +7,6 @@ The table has 30 columns of integers, decimals, floats, dates, times, booleans a
 start of its process, its digest, and the wait for the disk. Times are medians.
 """
 
-from __future__ import annotations
-
 import argparse
 import csv
 import os

@@ -7,8 +7,6 @@ until the command ends. ``MiB`` is the peak of their proportional set sizes, in 
 column says whether all runs have written the same weights.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

@@ -9,8 +9,6 @@ line with SCAFFOLD, which keeps something for each client, and with two processe
 ``CPU ms`` is that of this process alone. ``--profile`` says where the first line's time goes.
 """
 
-from __future__ import annotations
-
 import argparse
 import cProfile
 import pstats

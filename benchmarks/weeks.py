@@ -12,8 +12,6 @@ in about every sixth job and costs three hours, so the mean of a few jobs varies
 epoch and the longest outage.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

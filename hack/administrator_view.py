@@ -5,8 +5,6 @@ of the checkout's own tests, which know its layout. No container runs, and no jo
 stand-ins that note their arguments.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import importlib

@@ -5,8 +5,6 @@
 .venv/bin/python hack/algorithmdoc.py --write  # replaces docs/reference/algorithms.md
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path

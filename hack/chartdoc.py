@@ -8,8 +8,6 @@
     make charts          a test compares
 """
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -5,8 +5,6 @@
 .venv/bin/python hack/codedoc.py --write  # replaces docs/reference/failure-codes.md
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

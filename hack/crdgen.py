@@ -9,8 +9,6 @@ Some parts are written by hand. crd/frame.yaml has the job's names and columns, 
 compare several of its fields. crd/client_frame.yaml and crd/silo_frame.yaml do the same for the other two.
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Any

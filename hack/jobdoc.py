@@ -5,8 +5,6 @@
 .venv/bin/python hack/jobdoc.py --write  # replaces docs/reference/job.md
 """
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -3,8 +3,6 @@
 python hack/maskvectors.py --write    writes docs/protocol/vectors/secure-aggregation.json, which a test compares
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Sequence

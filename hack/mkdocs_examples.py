@@ -3,8 +3,6 @@
 A docstring here has one `Example:`. Griffe shows an interactive session as code only under the title `Examples:`.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import griffe

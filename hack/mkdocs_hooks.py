@@ -7,8 +7,6 @@ Diagrams are `mermaid` blocks, which a forge draws by itself. The theme would fe
 the page has already loaded it. So the site gets a copy of the script, and each page with a diagram loads that copy.
 """
 
-from __future__ import annotations
-
 import hashlib
 import importlib.metadata
 import logging

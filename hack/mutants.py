@@ -6,8 +6,6 @@ Each mutant runs in a sandbox, against the tests that execute its statement. Res
 interrupted run resumes and a larger sample extends a smaller one. A change to any file discards them.
 """
 
-from __future__ import annotations
-
 import argparse
 import difflib
 import itertools

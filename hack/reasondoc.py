@@ -5,8 +5,6 @@
 .venv/bin/python hack/reasondoc.py --write  # replaces that section
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

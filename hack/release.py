@@ -3,8 +3,6 @@
 make release REGISTRY=registry.example.org/fl [OPTIONS="--base python@sha256:…"]
 """
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

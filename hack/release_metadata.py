@@ -1,7 +1,5 @@
 """What a package index and a registry show about a release: the wheels' URLs, and the images' labels."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

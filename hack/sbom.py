@@ -4,8 +4,6 @@ It reads the image's layers, so `make release` needs no further program, and run
 packages, Debian packages, and a Python that was built from source. It does not look into the libraries inside a wheel.
 """
 
-from __future__ import annotations
-
 import email
 import io
 import json

@@ -5,8 +5,6 @@
 .venv/bin/python hack/sitedoc.py --write  # replaces the list in docs/reference/site.md
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator, Mapping
 from pathlib import Path

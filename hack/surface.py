@@ -13,8 +13,6 @@ gives exit status 1. tests/released/intended.yaml has the reasons for those that
 --behavior   the form of printed columns, and how clients start for the site files of the first checkout's manual
 """
 
-from __future__ import annotations
-
 import importlib.util
 import inspect
 import json

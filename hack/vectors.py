@@ -3,8 +3,6 @@
 python hack/vectors.py --write    writes docs/protocol/vectors/version-1.json, which a test compares
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -1,7 +1,5 @@
 """Runs an analysis on DataFrames, each of which is written as a silo's table."""
 
-from __future__ import annotations
-
 import importlib.util
 import math
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A network namespace for a test, whose only way out is a proxy. Needs root and Linux."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ctypes

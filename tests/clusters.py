@@ -6,8 +6,6 @@ hub. So the tests of the charts borrow a cluster, install into it, and give it b
 installed last, and stays.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager

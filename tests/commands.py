@@ -2,8 +2,6 @@
 starts a real process only to test the program itself, or to run a command in the background.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 from typing import Any

@@ -1,7 +1,5 @@
 """Makes the context of a call as a job would, for tests that call a client directly."""
 
-from __future__ import annotations
-
 from dataclasses import fields
 from typing import Any
 

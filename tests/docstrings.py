@@ -3,8 +3,6 @@
 A docstring has a description, and then the sections `Args:`, `Attributes:`, `Raises:` and `Example:`.
 """
 
-from __future__ import annotations
-
 import ast
 import functools
 import re

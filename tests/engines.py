@@ -1,7 +1,5 @@
 """Real container engines for tests, each with a store of its own, and a registry on loopback for their images."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Container images that tests put together entry by entry, as the OCI image specification describes them."""
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import io

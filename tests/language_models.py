@@ -1,7 +1,5 @@
 """A tiny chat model with random weights, texts for it, and its loss by a plain loop."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

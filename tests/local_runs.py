@@ -1,7 +1,5 @@
 """Runs a job on this machine, for tests that compare its model bit for bit with that of real silos."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

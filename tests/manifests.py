@@ -1,7 +1,5 @@
 """Builds the manifests of FederatedJobs. Each group of tests adds its own defaults."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """For tests that need a system or a program which a machine may lack."""
 
-from __future__ import annotations
-
 import os
 import socket
 import sys

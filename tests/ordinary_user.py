@@ -4,8 +4,6 @@ The user is `nobody`, in a mount namespace of the test's own. So the machine get
 permissions change.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pwd

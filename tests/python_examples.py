@@ -1,7 +1,5 @@
 """Runs the examples in the docstrings of the public names, which docs/reference/python.md shows."""
 
-from __future__ import annotations
-
 import doctest
 import re
 import sys

@@ -5,8 +5,6 @@ module, which fails in the small environment of `make test`. So a module may imp
 its own `pytestmark` need.
 """
 
-from __future__ import annotations
-
 import ast
 import functools
 import importlib.util

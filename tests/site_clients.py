@@ -1,7 +1,5 @@
 """Clients for jobs with test silos and results by silo, whose results can be worked out by hand."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -1,7 +1,5 @@
 """A Slurm site with an ordinary user, who is not Slurm's own. Slurm shows such a user less, and allows less."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Runs a script of `umbel new` without a job, so that a test can look at its variables, or in a simulation."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import runpy

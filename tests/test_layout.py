@@ -1,7 +1,5 @@
 """The rule of tests/README.md that a program can check."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The Makefile divides the tests into suites. Each test is in exactly one, and each suite is run and documented."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -1,7 +1,5 @@
 """A hospital's proxy: it allows one host name, wants a password, inspects TLS, and may cut connections."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

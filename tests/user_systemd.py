@@ -3,8 +3,6 @@
 It has a cgroup of its own, and sees none of the machine's /run. So there is no logind and no journal.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets

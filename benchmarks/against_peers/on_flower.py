@@ -1,7 +1,5 @@
 """Flower's deployment runtime with its defaults, without TLS: a SuperLink, a SuperNode for each client, and FedAvg."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

@@ -4,8 +4,6 @@ The settings are its fastest that were found: an Executor in place of the Client
 scheme `tcp`; and intervals of 50 ms.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import time

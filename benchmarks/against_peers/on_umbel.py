@@ -1,7 +1,5 @@
 """Umbel's server and clients over mutual TLS, with a checkpoint in every round."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -9,8 +9,6 @@ The first run installs the other two into build/peers. Each system runs in a net
 NVFlare listens on all interfaces. That needs Linux, with `unshare` and `ip`.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

@@ -4,8 +4,6 @@ Each client adds its own number to a random model, since Flower sends equal chun
 zero, so it tells how many rounds were averaged correctly.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from typing import Any

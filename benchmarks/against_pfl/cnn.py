@@ -1,7 +1,5 @@
 """A small convolutional network and the data of 1,000 clients, for all simulators alike."""
 
-from __future__ import annotations
-
 from functools import cache
 from typing import Any
 

@@ -7,8 +7,6 @@ three take turns, and the numbers are medians. pfl needs older versions of some 
 environment of its own, with torch and Umbel in it.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import statistics

@@ -1,7 +1,5 @@
 """Compares a benchmark's figures with their aims, and decides which misses fail it."""
 
-from __future__ import annotations
-
 
 def report(what: str, found: float, *, at_most: float) -> None:
     """Prints a time, or the memory of a process, beside its aim. These vary between runs, so a miss does not fail."""

@@ -1,7 +1,5 @@
 """The client of `overheads.py`: a NumPy workload that takes as long as ``config`` says."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

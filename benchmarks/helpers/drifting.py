@@ -1,7 +1,5 @@
 """A workload whose updates look like noise to a codec, and whose training takes next to no time and no memory."""
 
-from __future__ import annotations
-
 import zlib
 from typing import Any
 

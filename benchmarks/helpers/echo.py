@@ -3,8 +3,6 @@
 With ``noise`` it adds normally distributed values instead, since zstd would compress equal values to almost nothing.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from typing import Any
 

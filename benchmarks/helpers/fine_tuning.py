@@ -1,7 +1,5 @@
 """The workload of slow_links.py: all weights of a language model learn chapters of Python's reference."""
 
-from __future__ import annotations
-
 import time
 from pydoc_data.topics import topics
 from typing import Any

@@ -1,7 +1,5 @@
 """The pretrained workload of `large_models.py`: all weights of a T5 model learn to add, one batch in each round."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import torch

@@ -3,8 +3,6 @@
 masks.py starts it as ``flower_masks.py CLIENTS MEGABYTES``, since Flower needs other versions of some packages.
 """
 
-from __future__ import annotations
-
 import importlib
 import sys
 import time

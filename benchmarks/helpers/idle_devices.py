@@ -7,8 +7,6 @@ of one attempt are multiplied by the attempts that fit into an hour of its real 
 Run as a program, this file is that client: it prints a line after each attempt.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """The workload of adapters.py: a step of fine-tuning distilgpt2, as a client, or as a plain script if it is run."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

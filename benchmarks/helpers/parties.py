@@ -3,8 +3,6 @@
 Memory leaves out the pages of files, which the kernel can evict. What a silo's processes share counts once.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import statistics

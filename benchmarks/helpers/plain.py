@@ -4,8 +4,6 @@ For comparison with systems that were measured without TLS. A caller is identifi
 not part of the package: it is found by the entry point beside this file, when this folder is on the import path.
 """
 
-from __future__ import annotations
-
 import os
 import urllib.parse
 from collections.abc import Sequence

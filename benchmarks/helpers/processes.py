@@ -1,7 +1,5 @@
 """Starts a server and its clients as processes with the echo workload, for the benchmarks that measure rounds."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

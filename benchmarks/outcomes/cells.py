@@ -1,7 +1,5 @@
 """The situations and the settings of the table of outcomes, and the simulation of one of its cells."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import io

@@ -7,8 +7,6 @@ epochs have after half of their rounds, as a share of the epochs' time, and then
 time. The exit status is 1 if the stragglers guide's recommendation does not hold.
 """
 
-from __future__ import annotations
-
 import argparse
 import math
 import os

@@ -4,8 +4,6 @@ Its config chooses the images, the network, the optimizer, and how the images ar
 holds a quarter of its own images out, and evaluates on them.
 """
 
-from __future__ import annotations
-
 import functools
 import math
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 They train as `networks.Network` does, and differ in their models and data. The rows are dealt to the silos at random.
 """
 
-from __future__ import annotations
-
 import functools
 from dataclasses import dataclass
 from typing import Any

@@ -7,8 +7,6 @@ Defaults are tuned on the digits, and the manual reports MNIST. The exit status 
 or if Umbel has warned of a model that is healthy.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

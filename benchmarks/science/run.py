@@ -3,8 +3,6 @@
 python benchmarks/science/run.py [--only STUDY] [--seeds N]
 """
 
-from __future__ import annotations
-
 import argparse
 import inspect
 import statistics

@@ -1,7 +1,5 @@
 """The probabilities that follow from scores, with one row for each example."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

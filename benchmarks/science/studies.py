@@ -3,8 +3,6 @@
 ``rounds``: the number of rounds. A small one shows less, but is enough for a test.
 """
 
-from __future__ import annotations
-
 import shutil
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """Clients that each have two of the ten handwritten digits, for a model with a shared body and a head."""
 
-from __future__ import annotations
-
 from functools import cache
 from typing import Any
 

@@ -4,8 +4,6 @@ A client has from 50 to thousands of rows and trains whole epochs on them. The l
 far from the global model, which is what the proximal term is for. The metrics are those of the training data.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from typing import Any
 

@@ -4,8 +4,6 @@ Word j of the vocabulary occurs with a probability in proportion to 1/(j + 10). 
 times as frequent. Each client writes about a few topics only. Its texts are made from the seed and its number.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from typing import Any
 

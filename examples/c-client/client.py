@@ -1,7 +1,5 @@
 """The same softmax regression as in `softmax.c`, for silos that run Python."""
 
-from __future__ import annotations
-
 import numpy as np
 from data import part
 

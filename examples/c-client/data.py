@@ -3,8 +3,6 @@
 python data.py digits-3-of-3 > digits.txt    # one silo's part, as the client in C reads it
 """
 
-from __future__ import annotations
-
 import importlib.util
 import re
 import sys

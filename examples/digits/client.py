@@ -1,7 +1,5 @@
 """A small network in NumPy, trained by stochastic gradient descent: an `umbel.Client` written out by hand."""
 
-from __future__ import annotations
-
 import numpy as np
 from data import CLASSES, part
 

@@ -1,7 +1,5 @@
 """scikit-learn's 1,797 handwritten digits, and the unequal part of them that a silo has."""
 
-from __future__ import annotations
-
 import importlib.util
 import re
 from pathlib import Path

@@ -4,8 +4,6 @@
 they do the same for a batch of clients at once, which takes a small part of the time.
 """
 
-from __future__ import annotations
-
 from functools import cache
 
 import numpy as np

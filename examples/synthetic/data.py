@@ -4,8 +4,6 @@ Nothing is stored. A client's numbers come from a counter-based generator (Philo
 its key, and the number of a page is where it starts. So any page can be made by itself, always the same.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 FEATURES, CLASSES = 60, 10

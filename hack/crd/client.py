@@ -1,7 +1,5 @@
 """Turns the models of a FederatedClient into the structural schema of its spec."""
 
-from __future__ import annotations
-
 from pydantic import BaseModel
 
 from .fields import Node, keywords

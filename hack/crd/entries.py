@@ -7,8 +7,6 @@ The rules only check new jobs. A release has stored analyses that they refuse, a
 writable.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from umbel.manifest.checks import analysis, consistency

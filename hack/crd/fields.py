@@ -1,7 +1,5 @@
 """Turns the JSON schema of the manifest's model into a structural schema, with rules that make fields immutable."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any

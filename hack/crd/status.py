@@ -1,7 +1,5 @@
 """Turns the dataclasses of a status into its structural schema. See `umbel_operator.api.parts`."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Mapping
 from types import NoneType, UnionType

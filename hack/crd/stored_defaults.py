@@ -6,8 +6,6 @@ switch to server-side apply drops what the manifest lacks. That is no change in 
 tells the two apart, so these rules are at the root.
 """
 
-from __future__ import annotations
-
 from umbel.manifest.fields.analysis import MAX_STEPS, Analysis, Glm
 from umbel.manifest.fields.scalars import Part
 from umbel.manifest.migration import DEFAULTS_OF_0_10

@@ -4,8 +4,6 @@
 Python's `repr` of a string, of a float and of a list of strings is valid CEL.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from umbel.manifest import strategies

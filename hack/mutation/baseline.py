@@ -1,7 +1,5 @@
 """Records which tests execute each line without a mutant, and selects a mutant's tests from that."""
 
-from __future__ import annotations
-
 import ast
 import json
 import re

@@ -1,7 +1,5 @@
 """Finds the source lines that have changed since a commit, and keeps a snapshot of the checkout."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The pytest plugin inside the sandbox. It selects tests, records their outcomes, and measures child processes."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Draws a random sample of Cosmic Ray's mutants from given source lines."""
 
-from __future__ import annotations
-
 import ast
 import random
 from collections import defaultdict

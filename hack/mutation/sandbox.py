@@ -4,8 +4,6 @@ The tests see this machine's files read-only, and none of its processes or netwo
 checkout's path, so that every child process imports it.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

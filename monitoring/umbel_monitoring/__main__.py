@@ -1,7 +1,5 @@
 """Writes what the charts ship: the dashboards, the rules, and the values that they need."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -4,8 +4,6 @@ A count over a window stays high long after the trouble has ended. So each alert
 the trouble goes on, or keeps returning after pauses (see `_recurs`).
 """
 
-from __future__ import annotations
-
 from umbel_monitoring.rule import Alert, Group
 
 JOB = "{{ $labels.fl_namespace }}/{{ $labels.fl_job }}"

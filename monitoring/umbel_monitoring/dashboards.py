@@ -1,7 +1,5 @@
 """The names, variables and links that the dashboards share."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Sequence
 

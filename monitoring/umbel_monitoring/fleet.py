@@ -1,7 +1,5 @@
 """The dashboard of the whole hub. It shows the jobs' progress, and the health of silos, certificates and operator."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from grafana_foundation_sdk.builders import dashboard

@@ -1,7 +1,5 @@
 """The dashboard of one job. `job_summary` has its first screen; here are the collapsed rows below it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from grafana_foundation_sdk.builders import dashboard

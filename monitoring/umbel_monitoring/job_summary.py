@@ -4,8 +4,6 @@ The operator is asked first, because its metrics outlast the job's server. The s
 no operator, as under `umbel run`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from umbel_monitoring.dashboards import JOB_LABELS, Rows, by_job, counts, either, phase_or_wait, progress, with_label

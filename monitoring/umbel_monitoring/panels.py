@@ -1,7 +1,5 @@
 """Kinds of panels, with what all panels of a kind have in common."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal, Protocol, Self

@@ -3,8 +3,6 @@
 python -m umbel_monitoring.preview http://127.0.0.1:9090 --start 1790000000 --end 1790000600 --out docs
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import json

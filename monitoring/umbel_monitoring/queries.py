@@ -1,7 +1,5 @@
 """Sends a dashboard's queries to a Prometheus, with Grafana's variables filled in."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

@@ -4,8 +4,6 @@ Expressions and texts name a parameter as ``<<name>>``. The template refers to a
 contain the given value. ``<<forSeconds>>`` is the alert's ``for`` as a number.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The dashboard of a silo's administrator. It needs only the metrics of that silo's own agent."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from grafana_foundation_sdk.builders import dashboard

@@ -1,7 +1,5 @@
 """Formats numbers for the previews, in the units that the dashboards use."""
 
-from __future__ import annotations
-
 import math
 
 SECONDS = ((31557600, "year"), (86400, "day"), (3600, "h"), (60, "min"), (1, "s"))

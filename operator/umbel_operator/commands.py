@@ -1,7 +1,5 @@
 """The entry points that add the control plane's commands to ``umbel``. They import nothing until they are used."""
 
-from __future__ import annotations
-
 import importlib
 from typing import Any
 

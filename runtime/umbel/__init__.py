@@ -4,8 +4,6 @@ This module exports the SDK's public names. They are imported lazily, so command
 To read the code, start with `sdk` for the user-facing API, or with `rounds` for the server's logic.
 """
 
-from __future__ import annotations
-
 import importlib
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """`umbel.run`, `umbel.simulate` and `umbel.compare`: run jobs from a notebook or script."""
 
-from __future__ import annotations
-
 import os
 import sys
 import warnings

@@ -1,7 +1,5 @@
 """The root of Umbel's exceptions, the error that commands show without a traceback, and an exception as text."""
 
-from __future__ import annotations
-
 import os
 import traceback
 

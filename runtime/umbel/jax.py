@@ -1,7 +1,5 @@
 """Clients for JAX, including Flax and Equinox. Using this module imports jax."""
 
-from __future__ import annotations
-
 from umbel.frameworks.jax.adapter import federate, load
 
 __all__ = ["federate", "load"]

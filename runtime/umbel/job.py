@@ -8,8 +8,6 @@ Attributes have the names of the manifest in snake_case, like `job.spec.rounds.t
 invalid manifest raises JobError, whose text has one line for each fault.
 """
 
-from __future__ import annotations
-
 from umbel.manifest.changes import mutable_while_running
 from umbel.manifest.errors import Fault, JobError
 from umbel.manifest.fields.app import App, Initial, Keep, Metadata, Model, Output

@@ -1,7 +1,5 @@
 """Clients and pooled metrics for Keras. Using this module imports keras."""
 
-from __future__ import annotations
-
 from umbel.frameworks.keras.adapter import federate, load
 from umbel.frameworks.keras.compute_metrics import ComputeMetrics
 

@@ -1,7 +1,5 @@
 """Clients for scripts that train with Lightning's ``Trainer``. Using this module imports torch."""
 
-from __future__ import annotations
-
 from umbel.frameworks.lightning.adapter import federate
 from umbel.frameworks.torch.api import load
 

@@ -8,8 +8,6 @@ Labels and predictions may be lists, arrays or tensors. Classes are the integers
 ValueError for input that it cannot measure. A metric of no examples is NaN, and the silo does not count toward it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Clients for scikit-learn. Using this module imports sklearn."""
 
-from __future__ import annotations
-
 from umbel.frameworks.sklearn.adapter import federate, load
 
 __all__ = ["federate", "load"]

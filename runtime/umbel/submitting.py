@@ -3,7 +3,7 @@
 The runtime knows nothing of Kubernetes. The package umbel-operator does the work, and is found by an entry point.
 """
 
-from __future__ import annotations
+from __future__ import annotations  # so that `inspect.signature` needs no name that is imported only for typing
 
 import contextlib
 import json

@@ -6,8 +6,6 @@
 - `load` loads a job's model into a module.
 """
 
-from __future__ import annotations
-
 from umbel.frameworks.torch.api import federate, load
 from umbel.frameworks.torch.loss_client import federate_loss
 from umbel.frameworks.torch.many import federate_many

@@ -1,7 +1,5 @@
 """Clients for scripts that train with Hugging Face's ``Trainer``. Using this module imports torch."""
 
-from __future__ import annotations
-
 from umbel.frameworks.torch.api import load
 from umbel.frameworks.transformers.adapter import federate
 

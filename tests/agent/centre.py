@@ -1,7 +1,5 @@
 """A job of three silos, one of which is an HPC centre."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

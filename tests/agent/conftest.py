@@ -1,7 +1,5 @@
 """Agents as processes without a cluster of their own, with the API server of a real hub."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

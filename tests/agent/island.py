@@ -1,7 +1,5 @@
 """Compute nodes that have no route out: a network namespace whose only connection leads to the login node."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Runs programs as an ordinary user, whoever runs the tests."""
 
-from __future__ import annotations
-
 from umbel_cluster.tools import installed
 
 # The test's user still owns the files, but has an ordinary user id and none of root's powers.

@@ -1,8 +1,6 @@
 """A job with silos without a cluster: a real API server, a real `umbel server`, and a real agent for each silo. The
 test does the work of the hub's operator: it writes the FederatedClients and signs their certificates."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

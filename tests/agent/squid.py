@@ -1,7 +1,5 @@
 """A real Squid on loopback, set up as in a hospital: it wants a password, inspects TLS, and allows one host name."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import subprocess

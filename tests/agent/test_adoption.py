@@ -1,7 +1,5 @@
 """What an agent finds at a Slurm site after it was killed."""
 
-from __future__ import annotations
-
 import signal
 from pathlib import Path
 

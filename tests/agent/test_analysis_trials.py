@@ -1,7 +1,5 @@
 """`umbel agent try` with an analysis, as a plain process. The journeys try one on the other backends."""
 
-from __future__ import annotations
-
 import html
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """An administrator approves a job on a machine without a cluster. Agent and administrator are ordinary users."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

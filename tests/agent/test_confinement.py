@@ -1,7 +1,5 @@
 """`umbel agent check` with real engines, and with a site's mistakes planted. The image has Python, and no Umbel."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Silos that run the job's image on their own machine, with real engines."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A job continues a failed one, with one silo on Slurm and two on plain machines."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A job continues one that was deleted in the middle of a round, with a real server, agents and clients."""
 
-from __future__ import annotations
-
 import signal
 from pathlib import Path
 

@@ -1,8 +1,6 @@
 """Each decision reaches the audit record, whether or not an agent runs: in a folder, and on a real API server with
 the rights that the chart gives."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -4,8 +4,6 @@ Operator, entrance, agents, server and clients are real processes. No ingress is
 FederatedClients, because no pod can run here.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

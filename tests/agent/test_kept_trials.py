@@ -1,7 +1,5 @@
 """What a whole trial keeps: its model, and metrics that count only for a job that they fit."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

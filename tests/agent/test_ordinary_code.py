@@ -1,7 +1,5 @@
 """Ordinary script code behaves the same under Slurm as under `umbel run`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

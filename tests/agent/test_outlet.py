@@ -1,7 +1,5 @@
 """A Slurm site whose compute nodes cannot reach the server. The outlet on the login node forwards their connections."""
 
-from __future__ import annotations
-
 import os
 import signal
 from pathlib import Path

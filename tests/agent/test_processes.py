@@ -1,7 +1,5 @@
 """Silos that run their clients as processes, on a machine without a cluster."""
 
-from __future__ import annotations
-
 import os
 import signal
 from pathlib import Path

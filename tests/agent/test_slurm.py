@@ -1,7 +1,5 @@
 """Silos that run their clients as Slurm jobs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Silos behind a real Squid, with the manual's lines. The hub is that of `test_entrance`."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

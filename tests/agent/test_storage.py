@@ -3,8 +3,6 @@
 That server has no node. So a local process stands in for the pod that reads a claim, and a folder for the claim.
 """
 
-from __future__ import annotations
-
 import asyncio
 import io
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Jobs with terms, through real agents: one silo on Slurm, and two on plain machines."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

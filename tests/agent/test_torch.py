@@ -1,7 +1,5 @@
 """Three Slurm sites train a PyTorch network."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path

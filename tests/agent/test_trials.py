@@ -1,7 +1,5 @@
 """`umbel agent try` as a plain process. Containers, Slurm and pods have their trials beside their other tests."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Silos that join a hub and reach it through its entrance."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A silo whose administrator runs trials."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Somebody who has only the chart's role for authors of jobs."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Sets another clock for one process with Debian's libfaketime. The whole process uses it, also for TLS."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

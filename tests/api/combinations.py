@@ -4,8 +4,6 @@ Every check of a manifest needs an entry here (tests/unit/manifest/test_combinat
 them in test_crds_combinations.py.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from api.specs import ANALYSIS, NOISE

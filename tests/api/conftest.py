@@ -1,7 +1,5 @@
 """Tests against a real API server: etcd, kube-apiserver and kube-controller-manager, without a node."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What the tests of the CustomResourceDefinitions have in common."""
 
-from __future__ import annotations
-
 import functools
 import re
 import time

@@ -1,7 +1,5 @@
 """An entrance process with the permissions that the hub's chart gives it, and the operator's certificate."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """A hub whose operator lets silos join, and the silos' agents, with one API server."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import json

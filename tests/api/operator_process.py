@@ -1,7 +1,5 @@
 """An operator process with an API server without nodes, and a small job."""
 
-from __future__ import annotations
-
 import functools
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """An outage of the API server that a waiting command cannot miss."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 

@@ -1,8 +1,6 @@
 """A simulated server of a job, because there is no node to run a real one. Its admin port is the real code, with the
 server's certificate and at its Service's address. Only its rounds are invented."""
 
-from __future__ import annotations
-
 import asyncio
 import selectors
 import tempfile

@@ -1,8 +1,6 @@
 """A proxy between operator and API server. It counts the operator's writes, cuts the connection at one call, or delays
 calls."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ssl

@@ -1,7 +1,5 @@
 """Writes custom resources one after the other over one connection, so that each verdict takes only milliseconds."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import http.client

@@ -1,7 +1,5 @@
 """Compares the permissions that roles grant with the calls in the API server's audit log."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Any
 

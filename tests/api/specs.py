@@ -2,8 +2,6 @@
 automatically. Only fields that depend on each other are written by hand, so that about half of the jobs are
 accepted."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Iterator, Mapping
 from typing import Any

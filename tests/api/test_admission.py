@@ -1,8 +1,6 @@
 """What a cluster's own rules do to a job's server: a quota refuses its pod, a policy puts a sidecar into it, and an
 older Kubernetes refuses the name of its Service."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The API server without operator and agents."""
 
-from __future__ import annotations
-
 import pytest
 from umbel_cluster.api import Api
 from umbel_cluster.tools import ClusterError

@@ -1,8 +1,6 @@
 """Backup, restoration and rotation of the authority with a real API server, while silos renew their access and a job
 has certificates."""
 
-from __future__ import annotations
-
 import json
 import time
 from base64 import b64decode

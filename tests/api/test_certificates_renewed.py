@@ -1,7 +1,5 @@
 """An operator that keeps running renews a job's certificates after two thirds of their life, for the same keys."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64decode
 from pathlib import Path

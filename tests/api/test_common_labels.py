@@ -1,7 +1,5 @@
 """`commonLabels` and the clients' owner, with a real API server and its controllers. No node runs the pods."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,8 +1,6 @@
 """The CustomResourceDefinitions at a real API server: they are documented and bounded, and their errors are
 readable."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

@@ -1,8 +1,6 @@
 """Which fields of an existing job may change: the API server agrees with `umbel.manifest.changes`, and names the
 field."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Iterator
 from typing import Any

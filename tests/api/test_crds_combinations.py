@@ -1,7 +1,5 @@
 """The API server refuses a combination of settings in the runtime's words, and only in a new job."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

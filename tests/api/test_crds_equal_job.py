@@ -2,8 +2,6 @@
 at the end: some rules cannot be written in a CustomResourceDefinition, and a cluster has some requirements of its
 own."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Iterator, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """The API server takes an analysis without an app, and refuses the same settings as the runtime, in the same words."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -3,8 +3,6 @@
 The definitions get a group of their own, because the other tests on this API server need today's all the time.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

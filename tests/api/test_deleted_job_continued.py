@@ -1,7 +1,5 @@
 """A job is replaced by one that continues it, in the order of a GitOps tool: apply the new job, then prune the old."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,8 +1,6 @@
 """The address that silos dial if a load balancer or a Gateway provides it. Neither of them is installed: the tests
 check the objects and write the status that a controller would write."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64decode
 from typing import Any

@@ -1,7 +1,5 @@
 """The fields of an object that a finalizer keeps."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """In a shared cluster, a job leaves objects of others alone, and keeps intended changes."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

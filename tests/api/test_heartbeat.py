@@ -1,8 +1,6 @@
 """/healthz fails if the operator's watches are dead, but not if the API server is away. The heartbeat uses a real API
 server."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

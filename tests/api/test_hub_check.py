@@ -3,8 +3,6 @@
 API server, operator and entrance are real. No controller of load balancers runs, so the test assigns the address.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

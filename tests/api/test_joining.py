@@ -1,8 +1,6 @@
 """A silo joins with a bundle, keeps its access with its key, and loses it when it is removed. With a real API
 server."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import json

@@ -1,7 +1,5 @@
 """The API server accepts an edit of a job that has ended, and the operator reports that it has no effect."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

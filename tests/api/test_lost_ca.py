@@ -1,7 +1,5 @@
 """An operator that finds silos and no CA makes none, and goes on once the CA is restored."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import urllib.request

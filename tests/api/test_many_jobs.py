@@ -1,7 +1,5 @@
 """Many FederatedJobs that are applied at once all get their objects, and then the operator writes nothing more."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

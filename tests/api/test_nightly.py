@@ -1,8 +1,6 @@
 """The manual's nightly job, on a real API server. No pod runs, so the test runs the CronJob's command itself, under the
 CronJob's account."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

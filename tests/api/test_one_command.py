@@ -4,8 +4,6 @@ API server, operator, entrance, rootless podman, the user's systemd and `crontab
 runs, so the command has to warn that the agent will not outlast a logout.
 """
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ an operator that is killed at a read leaves the same state as one that is killed
 read of each kind is tried. There is no node, so the job's server is simulated (`played.py`).
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The key that the devices of a pool share, from a real hub."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

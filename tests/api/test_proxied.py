@@ -1,8 +1,6 @@
 """The hub can be reached only through a proxy, by its administrator's commands, by an operator outside, and by an
 agent."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The prune commands with a real API server, operator and engines, and with the permissions of each role."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import subprocess

@@ -4,8 +4,6 @@ An admission policy adds Kueue's gate to every client's pod. There is no node, s
 and the jobs' servers are simulated.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import ExitStack

@@ -1,8 +1,6 @@
 """The API server answers 422 for an invalid object and for one that a cluster's policy refuses. Only the first answer
 names a field, and only that one ends a job."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any

@@ -1,7 +1,5 @@
 """What messages and the manual advise when a silo's access is lost or stolen, carried out with a real API server."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,8 +1,6 @@
 """A hub is backed up, lost, and restored into another API server, under an agent that runs all the time. There are no
 nodes, so the test writes the jobs' progress and the restored volume's claim itself."""
 
-from __future__ import annotations
-
 import json
 from contextlib import ExitStack
 from pathlib import Path

@@ -1,8 +1,6 @@
 """A hub is backed up on its schedule, lost, installed again from Git, and restored, under an agent that runs all the
 time. There are no nodes, so the test runs the CronJob's command itself, and writes the jobs' progress."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Inviting a silo again revokes its access, and its agent takes the new bundle. With a real API server."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import signal

@@ -1,7 +1,5 @@
 """The charts' roles grant exactly what operator and agents call. Without any one verb, a test here fails."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """A silo is suspended or removed. Its agent is told, and nothing of it is left at the hub. With a real API server."""
 
-from __future__ import annotations
-
 import json
 import urllib.error
 import urllib.request

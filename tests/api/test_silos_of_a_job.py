@@ -1,8 +1,6 @@
 """Which silos take part in a job, and that none keeps a FederatedClient after it. An operator with a real API
 server."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

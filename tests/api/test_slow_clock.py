@@ -1,7 +1,5 @@
 """An agent whose clock is four minutes slow is alive: the hub counts from when it saw the Lease change."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

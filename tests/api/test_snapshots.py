@@ -1,8 +1,6 @@
 """Snapshots with a real API server, the chart's rights and a real PostgreSQL. There is no node: the test runs each
 pod's command itself, and reports its end as a kubelet would."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

@@ -1,8 +1,6 @@
 """`umbel.submit` and `umbel.attach` with an author's rights: what they refuse, and how waiting ends. The API server is
 real. No operator runs, so the tests write the status. `tests/e2e/test_sweep.py` waits for real jobs."""
 
-from __future__ import annotations
-
 import json
 import signal
 import threading

@@ -1,8 +1,6 @@
 """`umbel submit` with an author's rights: which job it replaces, and what a failure leaves. The API server is real. No
 operator runs, so the tests write the status. `tests/e2e/test_submit.py` waits for real jobs."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The chart's admission policy, on a real API server: an author cannot name somebody else as a job's submitter."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Two teams on one hub, with a real API server and its controllers. No node runs the pods, and no cloud is asked."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator

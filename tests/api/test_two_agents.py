@@ -1,7 +1,5 @@
 """A silo has one agent. A second one takes over, and the first one says so and waits. With a real API server."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Only the holder of the Lease reconciles, and a job that has ended stays so, whoever writes its status."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """What the chart's roles for people allow, as a real API server sees it."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Imitates Argo CD: renders an Application, applies it server-side, prunes, and runs the health checks in Lua."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -3,8 +3,6 @@
 python collector.py PORT FOLDER      each request's body is a file there, beside it the header `authorization`
 """
 
-from __future__ import annotations
-
 import sys
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import count

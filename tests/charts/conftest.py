@@ -1,7 +1,5 @@
 """Tests of the Helm charts: rendered, and on a real node installed with nothing but Helm."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A federation that is installed as its users install it: by Helm, and by what the charts' notes say."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import time

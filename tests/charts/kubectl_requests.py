@@ -1,7 +1,5 @@
 """What kubectl sends to the API server for a file."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path

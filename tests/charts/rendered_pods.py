@@ -1,7 +1,5 @@
 """Finds the pods among the objects that a chart renders."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

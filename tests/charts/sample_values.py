@@ -1,7 +1,5 @@
 """Values of the charts that several tests render."""
 
-from __future__ import annotations
-
 from umbel_cluster import charts
 
 SITE = ["--set=site.silo=hospital-a", "--set=hub.existingSecret=hub"]

@@ -1,7 +1,5 @@
 """A shell in which the manual's commands for `make cluster` run against a cluster of the tests."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

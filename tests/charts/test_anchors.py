@@ -1,7 +1,5 @@
 """YAML that plain PyYAML refuses or misreads, against what real kubectl sends."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

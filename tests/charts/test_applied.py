@@ -1,8 +1,6 @@
 """The charts on a real API server, with the manual's values for each platform. No cloud, Argo CD or cert-manager
 runs."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64decode
 from collections.abc import AsyncIterator, Iterator

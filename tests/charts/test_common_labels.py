@@ -1,7 +1,5 @@
 """The value `commonLabels` in the rendered charts."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

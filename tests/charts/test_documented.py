@@ -1,7 +1,5 @@
 """The cluster of CONTRIBUTING.md, and the hub and the silo that it installs there, word for word."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

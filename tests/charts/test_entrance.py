@@ -1,7 +1,5 @@
 """What the charts render for the hub's entrance and the silo's outlet. Nothing is installed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

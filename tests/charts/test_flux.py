@@ -3,8 +3,6 @@
 Flux itself does not run. There are no nodes, so each installation times out, and the agent runs as a process.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What is generated of the charts is as it would be generated now."""
 
-from __future__ import annotations
-
 import json
 import tomllib
 

@@ -1,7 +1,5 @@
 """The files of examples/gitops are valid as they are shipped. `cluster/test_gitops.py` runs them."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -4,8 +4,6 @@ The API server, the operator and Helm are real, and Helm has the kstatus library
 Lua 5.1, and Flux's expressions in the API server's CEL interpreter.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Tests and hooks of the charts on a real API server: what they may do, and what is left of one that fails."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

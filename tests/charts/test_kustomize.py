@@ -1,7 +1,5 @@
 """kustomize itself, as kubectl has it, builds what the charts render. Flux and Argo CD read it in the same way."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Installed, tried, upgraded, rolled back and removed, on a real node, with nothing but Helm."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Which namespaces the charts admit to /metrics."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What the charts make for Prometheus Operator, held against its own CustomResourceDefinitions on a real API server."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """What the charts make: Pod Security, images, CustomResourceDefinitions, policies that fit the pods."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from urllib.parse import urlsplit

@@ -1,7 +1,5 @@
 """What clusters that people have ask of the charts: kustomize, OpenShift, load balancers, sidecars."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

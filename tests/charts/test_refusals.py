@@ -1,7 +1,5 @@
 """What Helm would find out in the middle of an installation is said before it begins: on a real API server."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`as_stored` against what real kubectl sends and real Helm reads, for seeded random YAML."""
 
-from __future__ import annotations
-
 import json
 import random
 from pathlib import Path

@@ -1,8 +1,6 @@
 """Everything in namespaces as a platform team has them: Pod Security `restricted`, a quota, and a required label. One
 silo keeps its data on a share that another department also uses."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The values for cloud accounts, teams' labels and variables from Secrets. `api/test_teams.py` runs an operator."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

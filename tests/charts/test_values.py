@@ -1,7 +1,5 @@
 """Values: what is wrong is refused with its path, what may be said has an effect."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,8 +1,6 @@
 """A hub in one cluster and its silos in another, all by Helm alone, and a real Prometheus in each that reads what the
 charts say is to be read: after a job, every panel of both pages has data."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

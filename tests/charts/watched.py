@@ -1,7 +1,5 @@
 """A Prometheus in a cluster's own network, which finds what it scrapes as Prometheus Operator would find it."""
 
-from __future__ import annotations
-
 import json
 import socket
 import subprocess

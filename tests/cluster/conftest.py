@@ -1,7 +1,5 @@
 """Tests on real Kubernetes nodes: a hub's cluster with two silos in it, and a second cluster with two more."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

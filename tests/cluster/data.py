@@ -1,7 +1,5 @@
 """The volumes of data sets."""
 
-from __future__ import annotations
-
 import json
 
 from umbel_cluster.cluster import Cluster

@@ -1,7 +1,5 @@
 """Checks that a job's history lacks no round."""
 
-from __future__ import annotations
-
 from .two_clusters import Job
 
 KEPT = 20  # rounds in a job's history

@@ -1,8 +1,6 @@
 """Silos of the hub without a cluster of their own: two Slurm sites and a bare machine, all in the network of the hub's
 cluster. They join as people do: invited, joined by the bundle, run from a site file."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """An S3 server that requires authentication, in the network of the hub's cluster."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """What the pods of a job are made of, and whom they talk to."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """A real registry on loopback, with TLS and a password, and the environment of a user who has not logged in to it."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

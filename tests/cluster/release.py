@@ -1,7 +1,5 @@
 """Runs `make release` with buildah, for the fixture `released`."""
 
-from __future__ import annotations
-
 import contextlib
 import shlex
 import shutil

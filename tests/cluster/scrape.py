@@ -1,7 +1,5 @@
 """What one request to ``/metrics`` showed."""
 
-from __future__ import annotations
-
 from prometheus_client import Metric
 from prometheus_client.parser import text_string_to_metric_families
 

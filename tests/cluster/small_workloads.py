@@ -1,7 +1,5 @@
 """Namespaces, claims and small pods, by which tests try a cluster itself."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

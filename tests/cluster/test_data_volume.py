@@ -3,8 +3,6 @@
 The pod is the agent's. Only its program is replaced, so that no server is needed.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A client reads its rows from a real PostgreSQL, with a password from a Secret."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 import subprocess

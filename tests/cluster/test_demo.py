@@ -1,7 +1,5 @@
 """`make demo` on a cluster of its own, where the tutorial goes on; and on a user's cluster and private registry."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The same manifest that `umbel simulate` and `umbel run` take, over two clusters, with state on both sides."""
 
-from __future__ import annotations
-
 import hashlib
 from pathlib import Path
 

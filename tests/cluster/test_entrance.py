@@ -4,8 +4,6 @@ Both clusters enforce NetworkPolicies, so they are this module's own. No link is
 ingress controller would do with the chart's Ingress.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

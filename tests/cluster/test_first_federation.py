@@ -6,8 +6,6 @@ namespace that leads only to the hub's. The author builds with buildah. Only the
 in this machine's network, to reach its index.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

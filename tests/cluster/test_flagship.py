@@ -3,8 +3,6 @@ preempted, suspended and removed, and the authority is replaced, each in the mid
 Complete.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from base64 import b64decode

@@ -1,7 +1,5 @@
 """A fleet of real Python and C clients runs two successive jobs on a hub, behind the Service from the guide."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Iterator

@@ -1,8 +1,6 @@
 """A federation that is run from Git, with the files and commands of docs/hub/gitops.md, in a cluster that requires a
 label. Argo CD is imitated. After the invitation, no `umbel` command changes anything."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

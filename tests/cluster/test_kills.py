@@ -1,7 +1,5 @@
 """Anything may be killed in the middle of a round: the job goes on, or resumes, and ends Complete."""
 
-from __future__ import annotations
-
 import os
 import signal
 from typing import Any

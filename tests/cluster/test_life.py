@@ -1,7 +1,5 @@
 """Suspending, editing, deadlines and time to live: as users of Kubernetes expect."""
 
-from __future__ import annotations
-
 import pytest
 
 from .endless_job import ENDLESS

@@ -1,7 +1,5 @@
 """What `make cluster` promises: a node on which pods, names, volumes and Services work, and nothing left of it."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

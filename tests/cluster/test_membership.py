@@ -1,7 +1,5 @@
 """A silo that is removed from a job is out at once: its session ends, whatever its client and its agent do."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 

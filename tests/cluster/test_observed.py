@@ -1,7 +1,5 @@
 """What can be seen of a job from outside. Its metrics have the promised names, plausible values, and nobody's name."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

@@ -1,7 +1,5 @@
 """Ordinary script code behaves the same in a pod as under `umbel run`."""
 
-from __future__ import annotations
-
 import pytest
 
 from .two_clusters import SILOS, Federation

@@ -1,7 +1,5 @@
 """The final model goes to an object store that requires authentication, with the credentials in the job's Secret."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterator

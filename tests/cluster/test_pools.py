@@ -1,7 +1,5 @@
 """Devices of a pool train with the server that a real hub starts for them."""
 
-from __future__ import annotations
-
 import pytest
 
 from .two_clusters import PATIENCE, ROOT, Federation

@@ -1,7 +1,5 @@
 """Secure aggregation and differential privacy in pods, over two clusters."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """What stays in a silo: the private part of a model, which survives there when its pod is moved, and the data."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Runs the recovery benchmark on the tests' clusters, with the arguments that `docs/reference/performance.md` gives."""
 
-from __future__ import annotations
-
 import re
 from contextlib import nullcontext
 from importlib.util import module_from_spec, spec_from_file_location

@@ -1,7 +1,5 @@
 """`make release` and `umbel build`, with real buildah and a real registry that asks for a password."""
 
-from __future__ import annotations
-
 import json
 import re
 import zipfile

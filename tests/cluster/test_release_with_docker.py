@@ -1,7 +1,5 @@
 """`make release` with a real Docker, and what others do with that release: `umbel build`, and the demo."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """A late silo delays a round no more than was promised, and is counted as partial, timed out or lost."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

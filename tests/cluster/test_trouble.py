@@ -1,7 +1,5 @@
 """A fault in one silo is reported in the right place, and the other silos go on."""
 
-from __future__ import annotations
-
 import pytest
 
 from .endless_job import ENDLESS

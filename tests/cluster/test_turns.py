@@ -1,7 +1,5 @@
 """A job waits for its silos and takes its turn, and its author, who has no other rights, sees what went wrong."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A hub operator and four silos' agents, as processes in the networks of two clusters; and what a user does there."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

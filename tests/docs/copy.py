@@ -1,7 +1,5 @@
 """A working copy of the repository for commands to be run in, with the environment that runs the tests."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

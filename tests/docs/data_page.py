@@ -1,7 +1,5 @@
 """The recipes of the page "From your systems to a dataset", and of its reference."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import yaml

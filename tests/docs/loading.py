@@ -4,8 +4,6 @@
 parameters themselves has to come out of the script's own `evaluate` on the loaded one.
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Any

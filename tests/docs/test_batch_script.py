@@ -3,8 +3,6 @@
 Whatever notice a scheduler gives, the client is stopped once, and the exit status says whether it has to go on in
 another job."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

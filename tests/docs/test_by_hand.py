@@ -3,8 +3,6 @@
 The machines are folders of this one: the page's host name and ports are replaced, nothing else.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

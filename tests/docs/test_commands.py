@@ -1,8 +1,6 @@
 """Every command of the pages does what it is there for, run as it is written. The jobs of the examples have fewer silos
 and rounds here. tests/examples runs `digits` and `stragglers` as they are; nothing runs all rounds of `synthetic`."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

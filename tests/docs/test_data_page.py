@@ -1,7 +1,5 @@
 """The page "From your systems to a dataset". tests/e2e/cohort.py follows its recipe for OMOP."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Every time on the page of failures is what the code says."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The examples with which the guides begin run as they stand there."""
 
-from __future__ import annotations
-
 import runpy
 import shutil
 import sys

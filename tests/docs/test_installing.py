@@ -3,8 +3,6 @@
 The other tests of the manual run in an environment that has every extra. These make a new one, from pip's index.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """docs/reference/json.md lists exactly the keys that ``--json`` prints, with their types."""
 
-from __future__ import annotations
-
 import dataclasses
 import re
 from collections.abc import Iterator, Mapping, Sequence

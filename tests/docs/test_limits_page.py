@@ -1,7 +1,5 @@
 """The table of limits has the figures of the code."""
 
-from __future__ import annotations
-
 import pkgutil
 import re
 

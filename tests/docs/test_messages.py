@@ -1,7 +1,5 @@
 """Every command, option, field, chart value and page that a message of either package names exists."""
 
-from __future__ import annotations
-
 import ast
 import functools
 import re

@@ -1,7 +1,5 @@
 """The manual builds with MkDocs in strict mode, into a site that needs no network."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

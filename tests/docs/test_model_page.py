@@ -1,7 +1,5 @@
 """Every way of loading a job's model, as it stands in the guide."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

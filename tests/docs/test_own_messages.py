@@ -4,8 +4,6 @@ The writer and the reader of such a message share its words in a constant. So th
 in a ``message``. The messages of Kubernetes, Slurm and libraries are searched for literals and patterns instead.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Each package's `__init__.py` says what the package is for, and the modules that it points to exist."""
 
-from __future__ import annotations
-
 import ast
 import re
 

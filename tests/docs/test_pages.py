@@ -1,7 +1,5 @@
 """The pages fit their width and agree with the code, their links work, and no file names the machine it came from."""
 
-from __future__ import annotations
-
 import platform
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """The README's script trains the right model."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

@@ -3,8 +3,6 @@
 The reasons are read from the source, so that a new one is found without anybody listing it.
 """
 
-from __future__ import annotations
-
 import ast
 import importlib
 import itertools

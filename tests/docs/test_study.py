@@ -1,7 +1,5 @@
 """The training study runs as it stands on its page, and its figures equal scikit-learn's for the same models."""
 
-from __future__ import annotations
-
 import re
 import runpy
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The guide to tabular data in PyTorch runs as it stands, and agrees with scikit-learn."""
 
-from __future__ import annotations
-
 import re
 import runpy
 import shutil

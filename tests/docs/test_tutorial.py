@@ -1,8 +1,6 @@
 """The tutorial's steps on one machine run as they are written, and give what it says. tests/cluster/test_demo.py
 runs its steps on a cluster."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The guides to external validation and to bias run as they stand, and agree with scikit-learn."""
 
-from __future__ import annotations
-
 import re
 import runpy
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What the pages say: their code blocks and links."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from dataclasses import dataclass

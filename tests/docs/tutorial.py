@@ -1,7 +1,5 @@
 """The tutorial as shell commands."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

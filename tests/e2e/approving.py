@@ -1,7 +1,5 @@
 """A hub of its own for one test, whose silos have agents with processes and approve jobs by hand."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import sys

@@ -1,7 +1,5 @@
 """What a journey needs of the backend in which its job runs."""
 
-from __future__ import annotations
-
 import json
 import signal
 import urllib.request

@@ -1,7 +1,5 @@
 """Stands in for a job's load balancer: a relay on loopback, at which the link of one silo can be cut."""
 
-from __future__ import annotations
-
 import contextlib
 import select
 import socket

@@ -1,7 +1,5 @@
 """Keys of the images and reference results that journeys share within one pytest process."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 What they get is compared with a simulation on files that were written without SQL.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """The hospitals of `cohort.py` as silos from the chart."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 

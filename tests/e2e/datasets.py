@@ -1,7 +1,5 @@
 """The silos' datasets, and the gates in them at which a test holds a silo back."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import signal

@@ -1,7 +1,5 @@
 """The journey of an evaluation job with masks and subgroups. It ends with estimates, and has no model to compare."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

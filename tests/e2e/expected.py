@@ -1,7 +1,5 @@
 """A journey's expected result, from a simulation in which nothing is interrupted."""
 
-from __future__ import annotations
-
 from . import datasets
 from .backend import Ending
 from .cache_keys import reference_key

@@ -1,7 +1,5 @@
 """Five hospitals run a training job with an outage, a validation and an analysis. All that these publish is kept."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

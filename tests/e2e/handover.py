@@ -1,7 +1,5 @@
 """The journey of a fine-tuning to its end: a folder that loads without Umbel, and the predictions in a silo."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A hub as a backend. Its jobs are applied and followed with the rights of the chart's role for authors."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

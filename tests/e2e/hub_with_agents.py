@@ -1,7 +1,5 @@
 """A hub whose silos have real agents, and run their clients without pods."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """`umbel run` and `umbel simulate` as backends."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The journey of a fast silo that pauses in every round and evaluation, because the first silo is held back there."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Pods as a backend: a real node, a hub and silos from the charts, and images from `umbel build`."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

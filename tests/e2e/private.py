@@ -1,7 +1,5 @@
 """The journey of a trainer with differential privacy. Its noise is secret, so no simulation gives the same model."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from manifests import job_manifest

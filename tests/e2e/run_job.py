@@ -1,7 +1,5 @@
 """Takes a journey through its backend, and compares what the user gets with a simulation in which nothing is killed."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import signal

@@ -1,8 +1,6 @@
 """Stands in for the kubelet of a hub without a node: runs each server's pod as a process, as the operator has described
 it. Volumes become folders, and the server listens at its Services' addresses, which are on loopback."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

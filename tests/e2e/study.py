@@ -1,7 +1,5 @@
 """A study with spec.results.compareWith on code/risk.py, and its right results by NumPy, scikit-learn and SciPy."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """What a reader can compute from a job's published texts. It takes each number from wherever it appears."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

@@ -4,8 +4,6 @@ Every pair of values is in some journey, or is refused before round 1, or is imp
 axis: `test_table.py` then lists the pairs that are missing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 

@@ -1,8 +1,6 @@
 """The journeys through agents without a cluster. The API server, the operator, the agents, podman and Slurm are
 real."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import json

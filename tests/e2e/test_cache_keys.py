@@ -1,7 +1,5 @@
 """Journeys share an image or a reference result only if all its inputs are the same."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

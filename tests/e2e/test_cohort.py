@@ -1,7 +1,5 @@
 """The study of `cohort.py` through agents without a cluster. `test_pods.py` has it in pods."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

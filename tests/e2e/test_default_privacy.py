@@ -4,8 +4,6 @@ Each computation also runs on jobs that have asked for no thresholds and for exa
 which shows that the tests can fail.
 """
 
-from __future__ import annotations
-
 import io
 import json
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ The scripts in code/ordinary follow none of the manual's advice, and each has th
 gradient step on their whole data in each epoch, so averaging them equals gradient descent on the pooled rows.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from collections.abc import Iterable, Iterator

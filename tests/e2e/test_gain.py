@@ -1,7 +1,5 @@
 """Five silos share their trials, and train together under secure aggregation. The hub and the agents are real."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import sys

@@ -1,7 +1,5 @@
 """The template `trl` fine-tunes SmolLM2 on a hub, without and with differential privacy. The model is downloaded."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import sys

@@ -1,7 +1,5 @@
 """The journeys on one machine."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

@@ -4,8 +4,6 @@ meanwhile. The API server, the operator and the agents are real, and each silo a
 With UMBEL_TEST_LONG_ROUNDS=1 the outage takes over a minute, and the round longer than its first timeout.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ servers are real, and log at the level debug.
 There is no node, so the script's `umbel` reads a model volume in its folder instead of a pod.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

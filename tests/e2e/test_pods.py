@@ -1,7 +1,5 @@
 """The journeys through pods, and the torch template's way through every kind of silo."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import re

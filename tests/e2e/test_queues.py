@@ -1,7 +1,5 @@
 """Silos on a real Slurm that runs one allocation at a time. The hub is real, and the agents are ordinary users."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import time

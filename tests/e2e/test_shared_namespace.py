@@ -4,8 +4,6 @@ The API server, the operator, the agents, buildah and the registry with its garb
 runs each image with podman. There is no node, so servers run as processes, and their volumes are folders.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

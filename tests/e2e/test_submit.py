@@ -4,8 +4,6 @@ There is no node, so the commands that read a model volume run in its folder ins
 `tests/cluster/test_demo.py` has the builds and the pods.
 """
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

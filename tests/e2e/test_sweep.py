@@ -3,8 +3,6 @@
 There is no node, so the commands that read a model volume run in its folder instead of a pod.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial

@@ -1,7 +1,5 @@
 """What can be checked of the table of journeys without a process."""
 
-from __future__ import annotations
-
 import itertools
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A hub is upgraded from 0.10.0 while its jobs train. The API server is real, and so is each release's code."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

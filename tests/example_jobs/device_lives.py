@@ -1,7 +1,5 @@
 """Random lives of a device, for the clients in Python and in C. The server counts what the device really spends."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections import Counter

@@ -3,8 +3,6 @@
 Only the power supplies are simulated. Each device reads them from its own folder, and is eligible while it is charging.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

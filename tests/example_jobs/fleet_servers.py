@@ -1,7 +1,5 @@
 """Real servers for the successive jobs of a pool, on loopback and without a hub."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import subprocess

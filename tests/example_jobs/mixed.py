@@ -1,7 +1,5 @@
 """The job of `examples/c-client`: a server that speaks both transports, silos in Python, and a device in C."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

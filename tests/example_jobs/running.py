@@ -1,7 +1,5 @@
 """`umbel run` of an example, exactly as a user types it, in a run directory of the test's own."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

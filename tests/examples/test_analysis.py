@@ -1,7 +1,5 @@
 """The analyses of the examples run from their files to a report."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A client written in C trains beside silos in Python, over HTTPS, to Complete."""
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import os

@@ -1,7 +1,5 @@
 """`umbel conformance` finds nothing wrong with the client in C, also when the line breaks."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 from pathlib import Path

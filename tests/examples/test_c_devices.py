@@ -1,7 +1,5 @@
 """The client in C as a device of a pool, against a scripted server: when it connects, and what it keeps on disk."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

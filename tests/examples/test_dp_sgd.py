@@ -1,7 +1,5 @@
 """A plain script learns the digits at ε = 1, in real silos with secret noise and in a simulation with seeded noise."""
 
-from __future__ import annotations
-
 import runpy
 import shutil
 from pathlib import Path

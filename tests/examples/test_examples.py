@@ -1,7 +1,5 @@
 """Every example runs to Complete, and shows what it is there to show."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """A fleet of real Python and C clients on loopback: it behaves as its simulation does, and follows successive jobs."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import shutil

@@ -1,7 +1,5 @@
 """The example of each framework trains alone and in a job: as a script, or as a client beside its plain script."""
 
-from __future__ import annotations
-
 import difflib
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """distilgpt2 is downloaded and fine-tuned in a silo: its adapters travel alone, and peft loads them."""
 
-from __future__ import annotations
-
 import ast
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The template `monai` learns, reads a hospital's own folder, and releases MONAI's Dice of all scans."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

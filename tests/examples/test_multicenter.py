@@ -1,7 +1,5 @@
 """The manifests of examples/multicenter give what statsmodels and lifelines compute from all patients."""
 
-from __future__ import annotations
-
 import runpy
 from dataclasses import dataclass
 from pathlib import Path

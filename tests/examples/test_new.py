@@ -1,7 +1,5 @@
 """`umbel new` writes a job that runs at once."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Each template of `umbel new` learns as it is."""
 
-from __future__ import annotations
-
 import csv
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Writes jobs for these tests, and loads an exported folder as its card says."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """What a model's card says about privacy, from the job's manifest and history."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """`umbel export` with NumPy's models: what it takes, what goes beside the model, and what it refuses."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

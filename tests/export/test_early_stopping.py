@@ -1,7 +1,5 @@
 """A closing round that goes back to an earlier model gives the record and the card that model's metrics."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json

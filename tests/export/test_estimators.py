@@ -1,7 +1,5 @@
 """The card of an estimator builds it again, with every fitted step. scikit-learn's own predictions are the measure."""
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Callable
 from pathlib import Path

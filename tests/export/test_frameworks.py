@@ -1,7 +1,5 @@
 """From a simulation to a folder, for each framework. Without Umbel, the folder gives the loss of the job."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The folders of transformers and peft give the trained model's outputs. Random values stand in for a training."""
 
-from __future__ import annotations
-
 import json
 import warnings
 from collections.abc import Callable

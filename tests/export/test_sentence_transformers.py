@@ -1,7 +1,5 @@
 """A script of sentence-transformers with early stopping, from its training to a folder that the library loads."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

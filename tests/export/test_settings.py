@@ -1,7 +1,5 @@
 """A model's file has the settings that show in no tensor, and another value of one is named."""
 
-from __future__ import annotations
-
 import json
 import warnings
 from pathlib import Path

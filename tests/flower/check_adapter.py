@@ -1,7 +1,5 @@
 """What `umbel.flower.federate` takes, what it tells an app, and what it refuses by name."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The examples in the docstrings of `umbel.flower` give the results which they show."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

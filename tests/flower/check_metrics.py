@@ -1,7 +1,5 @@
 """A metric of which the app takes the maximum, the minimum or the sum is not shown as a mean."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

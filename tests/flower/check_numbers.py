@@ -1,7 +1,5 @@
 """Unchanged apps, with the manifest that `umbel new --from-flower` writes, give Flower's numbers in each round."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

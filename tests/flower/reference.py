@@ -1,7 +1,5 @@
 """Runs an app by Flower's own server loop and strategy, on a Grid in this process. Ray is never started."""
 
-from __future__ import annotations
-
 import copy
 import runpy
 import warnings

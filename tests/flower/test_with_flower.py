@@ -3,8 +3,6 @@
 By hand: ``PYTHONPATH=.venv/flower .venv/bin/pytest tests/flower/check_*.py``.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -4,8 +4,6 @@ Ordinarily a harness tries the same few inputs in every run. With UMBEL_FUZZ_SEC
 new ones for that long. Keep each find as an `example`, or as a test beside the harness.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os

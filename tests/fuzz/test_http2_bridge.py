@@ -1,7 +1,5 @@
 """The frames that the HTTP/2 bridge gets, over a transport in memory whose peer never reads."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """What `umbel agent diff` reads from a registry: a job's author chooses every byte of it."""
 
-from __future__ import annotations
-
 import json
 
 import zstandard

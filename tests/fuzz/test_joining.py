@@ -1,7 +1,5 @@
 """What a hub reads from a caller that has not joined, and a silo from its invitation."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

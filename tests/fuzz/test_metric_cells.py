@@ -1,7 +1,5 @@
 """The silos' metrics, from their messages to what the server stores and publishes."""
 
-from __future__ import annotations
-
 import json
 import math
 import sys

@@ -1,7 +1,5 @@
 """The packed questions that a silo gets from a job's program."""
 
-from __future__ import annotations
-
 import json
 
 import numpy as np

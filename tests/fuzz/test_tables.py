@@ -1,7 +1,5 @@
 """The readers of tables, on damaged files of each format that can be written without a license."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import gzip

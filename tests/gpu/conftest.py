@@ -1,7 +1,5 @@
 """Finds the accelerator, and ends the run with a table for a report."""
 
-from __future__ import annotations
-
 import functools
 import platform
 from importlib import metadata

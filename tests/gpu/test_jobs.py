@@ -1,7 +1,5 @@
 """`make test-gpu`: tiny jobs of one silo on whatever accelerator torch finds, each against its run without Umbel."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

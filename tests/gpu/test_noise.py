@@ -1,7 +1,5 @@
 """Secret noise on this machine's accelerator, against SciPy. Right noise fails less than once in 10⁷ runs."""
 
-from __future__ import annotations
-
 import tracemalloc
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Generates families of similar images. They use few names, so that their entries collide often."""
 
-from __future__ import annotations
-
 import random
 import tarfile
 from pathlib import PurePosixPath

@@ -3,8 +3,6 @@
 The images start from scratch, so nothing is pulled. Each test has an image store of its own.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import platform

@@ -1,7 +1,5 @@
 """The tests' own image cache never serves old code. With real buildah, a tiny checkout and an empty cache."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import tarfile

@@ -1,7 +1,5 @@
 """`umbel agent diff` with a real registry: its logins, its certificate, and what it has lost or damaged."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

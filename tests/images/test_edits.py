@@ -3,8 +3,6 @@
 A web server on loopback stands for a hub of pretrained weights. It counts the downloads.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import hashlib

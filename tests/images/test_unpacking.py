@@ -4,8 +4,6 @@ Each engine has its own temporary store. UMBEL_TEST_EXAMPLES sets the number of 
 tests/unit/operator/image_diff/test_ambiguous_layers.py.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

@@ -1,7 +1,5 @@
 """Pages and rules are made here from `monitoring/`, and tried with the real Prometheus and its promtool."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

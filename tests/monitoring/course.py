@@ -3,8 +3,6 @@
 Each step causes an event, and waits until Prometheus has seen it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import time

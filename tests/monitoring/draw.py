@@ -1,7 +1,5 @@
 """Draws the previews of docs/hub/monitoring.md, from the healthy jobs that the tests play: `make pictures`."""
 
-from __future__ import annotations
-
 import sys
 import tempfile
 from pathlib import Path

@@ -4,8 +4,6 @@
 `classifier` is scraped while it runs. `proposed` is never approved.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

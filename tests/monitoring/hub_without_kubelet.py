@@ -4,8 +4,6 @@ with real server and client processes.
 Services have loopback addresses, so that the operator reaches the server.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

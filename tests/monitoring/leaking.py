@@ -1,7 +1,5 @@
 """Fakes a server that holds updates while idle, by serving a real server's metrics with two numbers changed."""
 
-from __future__ import annotations
-
 import re
 import threading
 from collections.abc import Iterator

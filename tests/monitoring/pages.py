@@ -1,7 +1,5 @@
 """The shipped pages, read as Grafana would read them."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

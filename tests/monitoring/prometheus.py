@@ -1,7 +1,5 @@
 """A real Prometheus on loopback, and what it answers."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import math

@@ -3,8 +3,6 @@
 Series as `promtool test rules` writes them, one value a minute: `5+0x9` is 5 ten times.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

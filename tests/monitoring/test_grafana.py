@@ -4,8 +4,6 @@ Prometheus scrapes the operator's and the agent's real exporters. The jobs' stat
 cluster is needed; `test_prometheus.py` has whole jobs. No Grafana server runs: `grafana.cjs` says what stands in.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

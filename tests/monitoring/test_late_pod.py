@@ -3,8 +3,6 @@
 The API server is real. A small server stands in for the kubelet, from which the API server fetches the log.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

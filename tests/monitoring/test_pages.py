@@ -1,7 +1,5 @@
 """The pages that the chart ships: made from the code, complete, and asking only for what is exported."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

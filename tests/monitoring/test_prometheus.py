@@ -2,8 +2,6 @@
 data, what ought to move, moves, and what goes wrong on the way fires the alert for it. Healthy jobs with a real agent
 show the right numbers while they wait, run and have ended."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests the shipped alerts and thresholds with promtool."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

@@ -1,7 +1,5 @@
 """A silo that is too slow in every round, under a real operator, agent and Prometheus: who is told what."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

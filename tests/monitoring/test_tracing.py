@@ -1,7 +1,5 @@
 """Traces of a real run, at a real receiver of OTLP over HTTP."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer

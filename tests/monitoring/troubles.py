@@ -1,7 +1,5 @@
 """For each alert, a trouble that begins and ends. The tests play it once briefly, and once for long."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Compares neighboring datasets with release 0.6.0, to show that these tests can fail."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

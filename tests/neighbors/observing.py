@@ -9,8 +9,6 @@ on the data has gone around the noise. The same code therefore works with releas
 Under secure aggregation the masks are zero, so that the messages show all that a sum could have of a silo.
 """
 
-from __future__ import annotations
-
 import asyncio
 import io
 import json

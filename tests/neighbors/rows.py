@@ -1,7 +1,5 @@
 """A job with DP-SGD for `neighbors.observing`. Like that module, it also runs as a program with release 0.6.0."""
 
-from __future__ import annotations
-
 import json
 import sys
 import threading

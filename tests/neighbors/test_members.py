@@ -3,8 +3,6 @@
 The pairs keep what the manual says is not hidden: the number of examples, and that no update is refused.
 """
 
-from __future__ import annotations
-
 import math
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Under DP-SGD, nothing that a silo sends or the server publishes tells neighboring datasets apart."""
 
-from __future__ import annotations
-
 import math
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A hub and its silos on a cluster with simulated nodes. Helm installs both charts, and everything runs in pods."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Callable, Iterator, Sequence

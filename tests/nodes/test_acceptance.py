@@ -3,8 +3,6 @@
 Silo `a` runs on the node `late`, and silo `b` on `drained`. Silo `c` and the servers may run on `drained` or `dying`.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Evictions of clients and servers, a server's lost node, and a command that needs a new node."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

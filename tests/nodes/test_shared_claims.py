@@ -1,7 +1,5 @@
 """Jobs that share ReadWriteOnce claims, with a real scheduler and attach controller."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from pathlib import Path

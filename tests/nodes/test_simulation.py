@@ -1,7 +1,5 @@
 """The other tests of this folder mean something only if a simulated disk behaves like a cloud's."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The tests of this folder start real processes, and leave none."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Starts real processes for a test, polls their state, and kills them when the test ends, even if it fails."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -20,8 +20,6 @@ there, under proc, sys and dev, is the test's to write.
 Each start of a server leaves a copy of the history it found as ``history-<n>.jsonl`` in the control folder.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import json

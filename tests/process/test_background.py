@@ -1,7 +1,5 @@
 """`umbel run … &` in a shell with job control, on a pseudo-terminal."""
 
-from __future__ import annotations
-
 import os
 import pty
 import shlex

@@ -1,7 +1,5 @@
 """What `umbel run` and `umbel server` refuse: one lines that say what is wrong, exit code 2, nothing left running."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Buffered mode with real processes: a silo that needs three rounds for its training is heard in the fourth."""
 
-from __future__ import annotations
-
 import math
 from pathlib import Path
 from typing import Any

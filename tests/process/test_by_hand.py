@@ -1,7 +1,5 @@
 """The pieces of `umbel run` by hand, with certificates of one's own."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

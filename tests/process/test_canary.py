@@ -1,7 +1,5 @@
 """A canary silo's name, activity and updates are found nowhere outside of it."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

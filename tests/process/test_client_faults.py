@@ -1,7 +1,5 @@
 """Clients that die, freeze, hang, raise or are slow: the round closes without them, and they come back."""
 
-from __future__ import annotations
-
 import signal
 
 import psutil

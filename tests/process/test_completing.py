@@ -1,7 +1,5 @@
 """`umbel run` to its end, and what it leaves there."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from pathlib import Path

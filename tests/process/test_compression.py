@@ -1,7 +1,5 @@
 """Updates that are encoded on the network, over both transports."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

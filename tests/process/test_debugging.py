@@ -1,7 +1,5 @@
 """`breakpoint()` in a client's code: a debugger at a real terminal with `umbel run --silo`, and one line without."""
 
-from __future__ import annotations
-
 import os
 import pty
 import select

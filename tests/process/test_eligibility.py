@@ -1,7 +1,5 @@
 """A silo whose own rules keep it away: the rounds close with the others, and nobody outside learns why."""
 
-from __future__ import annotations
-
 import datetime
 import json
 from pathlib import Path

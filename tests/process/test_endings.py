@@ -1,7 +1,5 @@
 """The ways in which a job ends."""
 
-from __future__ import annotations
-
 import pytest
 
 from .harness import Run, Simulate, manifest

@@ -1,7 +1,5 @@
 """An evaluation job whose script fails in one silo, before or after its `report`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """One silo that raises `WrongResult` fails the whole job, and only the code leaves it."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The command as a container runs it: as process 1, for which the kernel drops every signal that has no handler."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """The processes of `umbel run` are forks, and the user's code finds in them what it finds in a new Python."""
 
-from __future__ import annotations
-
 import json
 import signal
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`umbel.run` in a script that has its own client in it, and in a notebook."""
 
-from __future__ import annotations
-
 import json
 import signal
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A job that is large enough for Numba gives the same model with it, and with one that fails."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

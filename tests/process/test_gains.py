@@ -1,7 +1,5 @@
 """spec.results.compareWith for each kind of code, with real processes."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

@@ -4,8 +4,6 @@ The agent's outlet stands in for the Gateway: it too passes TLS on by the name t
 certificate are those that the operator makes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

@@ -1,7 +1,5 @@
 """Input past a limit is refused with one message, by a process that has little memory and CPU time."""
 
-from __future__ import annotations
-
 import gzip
 import os
 import subprocess

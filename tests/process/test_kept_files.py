@@ -1,7 +1,5 @@
 """A client's working directory with and without `keepFiles`, as a pod and an agent's process have it."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

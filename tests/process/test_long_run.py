@@ -1,7 +1,5 @@
 """A server uses no more memory after thirty rounds than early on."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """`umbel run --resume --rounds` for a script: it goes on up to the end of its loop, and no further."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Under secure aggregation, a silo gets the bound of a custom algorithm's vectors from its own copy of that class."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Secure aggregation between real processes, for what only they can show. The unit tests have the protocol."""
 
-from __future__ import annotations
-
 import json
 import signal
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Every place that gets a job's model gets its record, with the same digest."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`umbel run --resume` continues a run that has ended."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The console, the report and the run's folder never show a wrong metric without a warning."""
 
-from __future__ import annotations
-
 import pytest
 from safetensors.numpy import load_file
 

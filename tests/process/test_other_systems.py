@@ -1,7 +1,5 @@
 """macOS and Windows, as far as Linux can play them: the names that they lack are removed from Python."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Whole runs with the default preflight: a failure ends the job before round 1, and a success changes nothing."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

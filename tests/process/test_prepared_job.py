@@ -1,7 +1,5 @@
 """A preparation and its training in one job, with real processes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

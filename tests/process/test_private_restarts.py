@@ -1,7 +1,5 @@
 """A job with DP-SGD whose server is killed in every round ends with all its rounds and metrics, within its ε."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """A trainer's script with differential privacy in a real silo, against the budget that the silo has stored."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

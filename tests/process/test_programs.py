@@ -1,7 +1,5 @@
 """Programs with real processes: large questions, crashes, refusals, and the operator's control."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

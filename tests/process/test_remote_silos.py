@@ -1,7 +1,5 @@
 """`umbel run --remote` and `umbel join`. The two machines are network namespaces with a link between them."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shutil

@@ -1,7 +1,5 @@
 """A whole run with results by silo and a test silo, under secure aggregation and across a start of a new server."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """kill -9 of the server at any point of a round loses no committed round, and releases no value twice."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

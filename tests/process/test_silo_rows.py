@@ -1,7 +1,5 @@
 """A whole run in which silos fail in different ways: the console, the server's rows and the report name each one."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Strategies that look at single updates, with real processes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

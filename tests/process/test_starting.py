@@ -1,7 +1,5 @@
 """A local run waits for a silo that is still starting, but not for one that has died of it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """`umbel run` in adverse conditions: an early signal, and output to a full disk."""
 
-from __future__ import annotations
-
 import signal
 from pathlib import Path
 

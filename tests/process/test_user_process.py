@@ -1,7 +1,5 @@
 """The user's code in a process of its own: ordinary scripts work there, and its death costs a task, not the client."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

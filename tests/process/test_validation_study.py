@@ -1,7 +1,5 @@
 """A study at five hospitals that compares two risk models and a yes-or-no rule. One model lacks some predictions."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

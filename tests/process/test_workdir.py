@@ -1,7 +1,5 @@
 """Under `umbel run`, silos that write to the same relative path do not share the file."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Draws jobs so that every pair of values of two axes occurs in one of them. A new feature adds its axis here."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Callable, Iterable, Sequence

@@ -1,7 +1,5 @@
 """Runs a case, and compares its results with the reference's."""
 
-from __future__ import annotations
-
 import copy
 import json
 import shutil

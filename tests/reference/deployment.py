@@ -5,8 +5,6 @@ in the second round. ``rounds`` then says who answered when, for the reference, 
 and trainings a silo has worked. Noise follows the seed, as in a simulation.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 from collections import Counter, deque

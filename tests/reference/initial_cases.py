@@ -1,7 +1,5 @@
 """Cases that evaluate the initial model."""
 
-from __future__ import annotations
-
 from reference.cases import AXES, Case
 from reference.comparing import CASES
 

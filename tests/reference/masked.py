@@ -3,8 +3,6 @@
 ``seen`` has every message that the server got. A subclass may override `deliver`, to lose, change or add steps.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections import deque
 from functools import partial

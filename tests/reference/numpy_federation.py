@@ -5,8 +5,6 @@ trace. A lossy codec may round at random, so it is also told what arrived. It ch
 its own exact value, and goes on with it. Of differential privacy's noise it is told the standard normal draws.
 """
 
-from __future__ import annotations
-
 import copy
 from dataclasses import dataclass, field
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """What the silos learn: each has a quadratic loss of its own. Both the reference and the client use these rules."""
 
-from __future__ import annotations
-
 from functools import cache
 
 import numpy as np

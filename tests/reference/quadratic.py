@@ -4,8 +4,6 @@ Under ``unit: Example`` it only claims to train by DP-SGD, as a mock of the torc
 that adapter with Opacus.
 """
 
-from __future__ import annotations
-
 import numpy as np
 from reference import problem, reading
 

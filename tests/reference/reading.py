@@ -1,8 +1,6 @@
 """How the client and the script get the numbers of `study`: from a silo's files, through ``spec.data`` and
 ``spec.prepare``. It is also the program of a preparation."""
 
-from __future__ import annotations
-
 from functools import cache
 
 import numpy as np

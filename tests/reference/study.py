@@ -4,8 +4,6 @@ A table changes a silo's `problem` by one number, its `shift`. That number is an
 exchanged, or if a test silo's rows enter the preparation.
 """
 
-from __future__ import annotations
-
 from functools import cache
 
 import numpy as np

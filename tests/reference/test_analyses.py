@@ -4,8 +4,6 @@ A new setting of an analysis adds its axis here. The expected values use nothing
 the answers as secure aggregation does, but it draws no masks.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import make_dataclass
 from functools import cache

@@ -1,7 +1,5 @@
 """Every pair of settings and events either gives the reference's result, or is refused before the job starts."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Both change the terms, the reported ε and what the adapter is told, but not the
 have the reference of ``unit: Example``. The noise within a training is checked in `tests/unit/privacy`.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any

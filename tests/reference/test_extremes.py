@@ -4,8 +4,6 @@ In the reference, TopK and the server's noise work on the blocks of a single ten
 own. `PROTECTED` combines them with the other codecs, with masks, and with the silos' noise.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any

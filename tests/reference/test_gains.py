@@ -1,7 +1,5 @@
 """spec.results.compareWith beside each value of each axis, against the reference's losses and SciPy's interval."""
 
-from __future__ import annotations
-
 from concurrent.futures import Future
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """spec.evaluation.initial beside each value of each axis, against the reference."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

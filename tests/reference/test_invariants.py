@@ -3,8 +3,6 @@
 Silo k has the loss ½·Σ curvature·(w − center)² over two weights, so optima are known in closed form.
 """
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 The setting needs a pool, so it is no axis of `cases`, whose jobs have silos.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

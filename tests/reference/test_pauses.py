@@ -3,8 +3,6 @@
 `policy.pauseAfterSeconds` is a silo's setting and not the job's, so it is no axis of `cases`.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """On real data, a lossy codec costs at most two points of accuracy. The data are scikit-learn's handwritten digits."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

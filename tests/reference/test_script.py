@@ -3,8 +3,6 @@
 Each silo's script is a process, so the cases are few. `tests/script` has the strategies that need torch.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path

@@ -3,8 +3,6 @@
 Both settings need a pool and real processes, so they are no axes of `cases`.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A torch script gives the reference's result, with two epochs, momentum and a tensor that one silo does not use."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`problem` as a NumPy script. It computes in float64, as the client does."""
 
-from __future__ import annotations
-
 import argparse
 from pathlib import Path
 

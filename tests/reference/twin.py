@@ -3,8 +3,6 @@
 The loss of silo `problem.WITHOUT_Z` does not touch the tensor ``z``, so its gradient there is None.
 """
 
-from __future__ import annotations
-
 import torch
 from reference import problem
 

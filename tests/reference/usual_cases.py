@@ -1,7 +1,5 @@
 """The usual case, of which the tests of single invariants vary one setting."""
 
-from __future__ import annotations
-
 NUMPY = """
 import numpy as np, umbel
 

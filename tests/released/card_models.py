@@ -1,7 +1,5 @@
 """Small models whose loading code is kept in each release's cards.yaml. Their names must not change."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """An earlier release as a program sees it, and a job whose result shows that every round was trained once."""
 
-from __future__ import annotations
-
 import os
 import tomllib
 from pathlib import Path

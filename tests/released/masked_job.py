@@ -1,7 +1,5 @@
 """A small job with secure aggregation, whose parties can be of different releases."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A job whose server and silos are of different releases, each started by its own command."""
 
-from __future__ import annotations
-
 import json
 import socket
 import ssl

@@ -4,8 +4,6 @@ it. The tests beside the folders play all of them with today's product. A new re
 values are kept only for the releases in `SUPPORTED`.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import tomllib

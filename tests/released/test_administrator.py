@@ -1,7 +1,5 @@
 """What an administrator sees differs from each supported release only as `intended.yaml` says."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """An exact analysis of an earlier release keeps its results. It has a weighted regression without `robust`."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

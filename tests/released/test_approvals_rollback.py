@@ -1,7 +1,5 @@
 """After a rollback, 0.10.0 reads the approvals and the audit record that today's commands have written."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

@@ -3,8 +3,6 @@
 A release's cards.yaml has the lines that its own export wrote for each model of `card_models`.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Values that were written for an earlier release's charts make the same objects, so that an upgrade replaces them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

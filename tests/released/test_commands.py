@@ -1,7 +1,5 @@
 """Scripts call `umbel` with options of an earlier release: today's commands take them, with the same defaults."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Some defaults changed in 0.5. What 0.4.0 has begun keeps its values."""
 
-from __future__ import annotations
-
 import copy
 import json
 import os

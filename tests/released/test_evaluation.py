@@ -1,7 +1,5 @@
 """An evaluation job of an earlier release keeps its approvals and its results."""
 
-from __future__ import annotations
-
 import csv
 import json
 import shutil

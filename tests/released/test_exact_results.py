@@ -1,7 +1,5 @@
 """No agent, image or manifest of 0.10.0 allows exact results by accident, and each can still get them on purpose."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """A model that an earlier release has written can be exported."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

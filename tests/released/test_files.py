@@ -1,7 +1,5 @@
 """Manifests and site files of an earlier release are read, and each field in them means what it meant."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import cast
 

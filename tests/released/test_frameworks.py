@@ -1,7 +1,5 @@
 """Training scripts that were federated with an earlier release train as they did, in each framework."""
 
-from __future__ import annotations
-
 import importlib.util
 import os
 from pathlib import Path

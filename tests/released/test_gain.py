@@ -1,7 +1,5 @@
 """A job with a gain that was stopped under 0.7.0, which has stored no secret for the blur."""
 
-from __future__ import annotations
-
 import json
 import signal
 from pathlib import Path

@@ -3,8 +3,6 @@
 ``custom-resources.json.gz`` has what the release's operator wrote for each of its manifests.
 """
 
-from __future__ import annotations
-
 import gzip
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """The journal of secure sums that an earlier release has written still opens, and still binds the silo."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Secure aggregation between the parties of a supported release and today's."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,8 +1,6 @@
 """Servers and silos are brought up to date one after the other: those of a supported release and today's work together,
 and what they tell and leave behind has the names that it had."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

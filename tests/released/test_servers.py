@@ -1,7 +1,5 @@
 """An earlier job's image may have an older version of Umbel, whose server refuses fields that it does not know."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

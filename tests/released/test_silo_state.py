@@ -1,7 +1,5 @@
 """What a silo's agent and a device have stored under an earlier release still binds them."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

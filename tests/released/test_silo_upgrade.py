@@ -1,7 +1,5 @@
 """A silo's state directory passes from 0.7.0 to today's agent, and back."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

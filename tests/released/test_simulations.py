@@ -4,8 +4,6 @@ Each archive has a job, its run as it was stopped midway, and what its release m
 interruption. Those in `simulations` are named after the format of their checkpoint. A new format adds its own.
 """
 
-from __future__ import annotations
-
 import json
 import signal
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A run that was stopped under an earlier release goes on under today's."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """No public name, command, option, field, chart value or metric of a supported release has gone unintentionally."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from fnmatch import fnmatchcase

@@ -1,7 +1,5 @@
 """Stored data is converted in memory, and that of a newer release is refused. Neither changes a file."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from pathlib import Path

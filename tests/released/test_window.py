@@ -1,7 +1,5 @@
 """Today's server refuses the client of 0.9.0. `e2e/test_upgrade.py` has that release's agent and server."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -3,8 +3,6 @@
 By hand: ``PYTHONPATH=.venv/trl .venv/bin/pytest tests/script/check_private_trl.py``.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

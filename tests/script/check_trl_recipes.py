@@ -1,7 +1,5 @@
 """SFT, DPO and QLoRA with the real libraries, in one played silo. `test_trl.py` runs this file."""
 
-from __future__ import annotations
-
 import math
 import runpy
 import sys

@@ -1,7 +1,5 @@
 """A silo with a trainer's script, whose rounds and restarts a test plays."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A played silo under DP-SGD, and tiny trainers for it. Its noise and batches follow a seed, as in a simulation."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from pathlib import Path

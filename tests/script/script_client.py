@@ -1,7 +1,5 @@
 """A script's client without a server, to which a test gives its tasks."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any, NamedTuple
 

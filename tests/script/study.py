@@ -1,7 +1,5 @@
 """A folder with the scripts of these tests and data for their silos, and the ways to run them."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import runpy

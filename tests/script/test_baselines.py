@@ -1,7 +1,5 @@
 """The baselines of a script are its plain runs: on each silo's rows, and on all of them."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from pathlib import Path

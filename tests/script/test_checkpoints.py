@@ -1,7 +1,5 @@
 """What a script saves: its tensors, its folders in a real silo, a full disk, and damaged files."""
 
-from __future__ import annotations
-
 import contextlib
 import pickle
 import random

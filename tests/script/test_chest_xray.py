@@ -1,7 +1,5 @@
 """A typical multi-label study on synthetic images, compared with scikit-learn and a FedAvg loop in plain PyTorch."""
 
-from __future__ import annotations
-
 import copy
 import json
 from pathlib import Path

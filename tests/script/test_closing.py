@@ -1,7 +1,5 @@
 """The closing round that a script gets without asking for it."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

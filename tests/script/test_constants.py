@@ -1,7 +1,5 @@
 """Each remedy of ConstantReplaced leads to a job that is Complete."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Values that user code computes from its data: class weights and other buffers."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from pathlib import Path

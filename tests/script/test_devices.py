@@ -1,7 +1,5 @@
 """Which devices scripts and ranks get. No GPU is used: variables and mocks of torch's counts stand in for them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 from unittest import mock

@@ -1,7 +1,5 @@
 """What a job says about the ends of its scripts: a silo without the best weights, and a failure after the loop."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from pathlib import Path

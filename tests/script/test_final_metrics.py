@@ -1,7 +1,5 @@
 """What `report` publishes and returns after a script's loop."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What the report and the export say about a script's final model."""
 
-from __future__ import annotations
-
 import pytest
 from commands import umbel as command
 

@@ -1,7 +1,5 @@
 """Scripts of local runs and simulations are forks, and find in them what they find in a new interpreter."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -1,7 +1,5 @@
 """``send_frozen=False`` in the script's own process, where `PlayedSilo` stands in for the silo and the server."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 from unittest import mock

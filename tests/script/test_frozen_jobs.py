@@ -1,7 +1,5 @@
 """``send_frozen=False`` in whole jobs, dry runs and exports."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

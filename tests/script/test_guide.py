@@ -1,7 +1,5 @@
 """The script and the manifest of the guide, as a reader would copy them."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

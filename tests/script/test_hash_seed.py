@@ -1,7 +1,5 @@
 """User code has the same hash seed in every process, so that a set keeps its order through a restart."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

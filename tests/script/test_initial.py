@@ -1,7 +1,5 @@
 """`umbel initial`, for a script that the server cannot run. A file stands in for the GPU of the author's machine."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Jobs with a NumPy script: what it computes, how it ends, and what a mistake in it leads to."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Which optimizers, schedulers and accountants have to be in `keep`, and resuming once they are."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator
 from dataclasses import replace

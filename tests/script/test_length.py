@@ -1,7 +1,5 @@
 """How many rounds a script gets, and which number is shown for them."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

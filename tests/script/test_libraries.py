@@ -1,7 +1,5 @@
 """Each row of the guide's table of libraries, as a job with one silo against the script's plain run."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """An error inside a script's loop looks like a `break`, and must not count as the end of its training."""
 
-from __future__ import annotations
-
 import textwrap
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Small scripts that would end with a wrong model in silence, unless Umbel computes the right one or refuses them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any

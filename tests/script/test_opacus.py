@@ -1,7 +1,5 @@
 """All silos seed a script alike, and from a public seed. Opacus must not follow that seed, or Umbel must say so."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

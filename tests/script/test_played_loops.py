@@ -1,7 +1,5 @@
 """A NumPy script's first update and its end, in a played silo."""
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 from typing import Any

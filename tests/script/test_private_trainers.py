@@ -1,7 +1,5 @@
 """Hugging Face's `Trainer` under DP-SGD, in a played silo. `check_private_trl.py` has the trainers of TRL."""
 
-from __future__ import annotations
-
 import importlib.util
 import math
 import os

@@ -3,8 +3,6 @@
 Each row has several features, because each of its processes has to import a framework.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -4,8 +4,6 @@ Each process needs seconds to import torch. So there are few whole jobs, and in 
 group stands in for rank 0.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -1,7 +1,5 @@
 """Which epochs a script trains when it is started again, or gets a round again. The test is the server."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Callable, Iterator

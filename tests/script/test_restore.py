@@ -1,7 +1,5 @@
 """A job with a script after its server's state was restored from an older backup."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -4,8 +4,6 @@ Each runs as a real job with default settings and the smallest manifest. Most ma
 in each epoch, so averaging them equals gradient descent on the pooled rows.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

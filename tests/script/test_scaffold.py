@@ -1,7 +1,5 @@
 """SCAFFOLD also checks the optimizer of a script."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Nobody who has only the manifest and the code can repeat the noise that a real silo draws."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

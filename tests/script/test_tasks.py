@@ -1,7 +1,5 @@
 """One silo's script under the tasks that deadlines, repeated attempts and restarts bring. The test is the server."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path

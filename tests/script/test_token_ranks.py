@@ -1,7 +1,5 @@
 """A whole job of a language model on two ranks, whose metrics come from the trainer, a callback, and nowhere."""
 
-from __future__ import annotations
-
 import json
 import math
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The end of a trainer's job: its best weights, and the evaluation of its final model. See scripts/overfitting.py."""
 
-from __future__ import annotations
-
 import copy
 import shutil
 from collections.abc import Iterable

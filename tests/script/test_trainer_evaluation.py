@@ -1,7 +1,5 @@
 """What the evaluation of Hugging Face's `Trainer` sends: losses by token, callbacks' metrics, and several datasets."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The manual's recipes for `umbel.metrics` with each trainer. `PlayedSilo` stands in for the silo and the server."""
 
-from __future__ import annotations
-
 import copy
 import os
 import re

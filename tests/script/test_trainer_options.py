@@ -3,8 +3,6 @@
 `PlayedSilo` stands in for the silo, and an exception for a GPU that is full.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, NamedTuple

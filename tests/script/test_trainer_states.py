@@ -3,8 +3,6 @@
 The tests make the calls of a trainer's callbacks, and a list of tasks stands in for the silo's client.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@ A process needs seconds to import one of these. So there is one whole job, and f
 the test's process, where `PlayedSilo` stands in for the silo and the server.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path

@@ -3,8 +3,6 @@
 `check_trl_recipes.py` has what one process can check. To run it by hand, set ``PYTHONPATH=.venv/trl``.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import subprocess

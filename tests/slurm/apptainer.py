@@ -4,8 +4,6 @@ It passes on the APPTAINERENV_ variables, sets the image's own PATH (which is no
 uses the host's file system, and only records bind mounts.
 """
 
-from __future__ import annotations
-
 import shlex
 import sys
 from pathlib import Path

@@ -2,8 +2,6 @@
 ways. Each worker has its own, for the whole session.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

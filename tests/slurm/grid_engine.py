@@ -1,7 +1,5 @@
 """A Grid Engine site of one node, as plain processes on loopback. Its programs are Debian's."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import socket

@@ -1,7 +1,5 @@
 """What the tests of a client with several ranks under Slurm share."""
 
-from __future__ import annotations
-
 from umbel_operator.agent.backends.slurm.scheduler.job_status import JobPhase
 
 from .user import SlurmUser

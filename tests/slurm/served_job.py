@@ -1,7 +1,5 @@
 """A real server on loopback, with certificates, and the command line of a client of its job."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import sys

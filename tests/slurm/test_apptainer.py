@@ -1,7 +1,5 @@
 """The agent's batch script runs the real client image in real Apptainer, on a real Slurm."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Iterator

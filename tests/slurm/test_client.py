@@ -1,7 +1,5 @@
 """A real client in a real Slurm job sends its partial update on TERM, wherever the signal comes from."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What the agent submits for a client in a container, run by a real Slurm on two nodes."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

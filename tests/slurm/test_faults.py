@@ -1,7 +1,5 @@
 """Provokes each fault of a Slurm site, and checks that the job ends in the right state with a clear reason."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

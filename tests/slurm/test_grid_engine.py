@@ -1,7 +1,5 @@
 """The documentation's script for schedulers without an agent, with a real client in a real job of Grid Engine."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator

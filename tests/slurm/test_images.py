@@ -1,7 +1,5 @@
 """The agent pulls an image with the real Apptainer, from a registry on loopback."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """One client over the two nodes of a site: its ranks train together, and stop together."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

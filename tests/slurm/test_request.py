@@ -1,7 +1,5 @@
 """Ranks get the resources that their client asks for. Uses the agent's script and options on a real Slurm with GPUs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

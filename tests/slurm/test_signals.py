@@ -1,7 +1,5 @@
 """The agent's batch script on a site that sends a job's signals to every process, and a script with a worker."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

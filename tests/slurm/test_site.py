@@ -1,7 +1,5 @@
 """The library that starts sites leaves nothing behind, even if its caller fails."""
 
-from __future__ import annotations
-
 import pytest
 from umbel_slurm import site
 from umbel_slurm.processes import is_alive, marked, until

@@ -1,7 +1,5 @@
 """Lightning and Hugging Face on two ranks that `srun` has started, on the CPU."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

@@ -1,7 +1,5 @@
 """A user of a site: submits jobs by the agent's adapter, watches them, and leaves none."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Jobs send their rounds to a real MLflow server on loopback, and to files that TensorBoard's own reader reads."""
 
-from __future__ import annotations
-
 import json
 import os
 import queue

@@ -3,8 +3,6 @@
 Strict mode reports a ``type: ignore`` that hides no error. So each line fails if mypy starts to accept it.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from umbel_operator.api.client_status import read_client_status

@@ -1,7 +1,5 @@
 """Reads the committed CustomResourceDefinitions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Hosts and ports as people write them."""
 
-from __future__ import annotations
-
 import pytest
 
 from umbel.wire.address import AddressError, join, parse, split

@@ -1,7 +1,5 @@
 """Pauses grow between tries, and differ between processes that failed together."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 from umbel.common.backoff import Backoff, pause

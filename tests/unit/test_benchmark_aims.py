@@ -1,7 +1,5 @@
 """Which missed aims fail `make bench`."""
 
-from __future__ import annotations
-
 import math
 import runpy
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A class's name and the first sentence of its docstring tell a reader what the class is."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """The CustomResourceDefinitions have the same fields as the runtime's models, and every field is bounded."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any

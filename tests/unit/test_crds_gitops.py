@@ -1,7 +1,5 @@
 """What GitOps tools need from the CustomResourceDefinitions."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -1,7 +1,5 @@
 """What `make demo` refuses before it reaches any cluster. tests/cluster/test_demo.py runs the demo itself."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

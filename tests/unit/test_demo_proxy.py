@@ -1,7 +1,5 @@
 """The proxy through which a plain machine joins the demo leads to the entrance, and nowhere else."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

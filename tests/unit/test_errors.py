@@ -1,7 +1,5 @@
 """One `except` clause catches whatever Umbel defines, and those written for earlier releases still work."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 

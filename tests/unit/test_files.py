@@ -1,7 +1,5 @@
 """A replaced file has the old content or the new, never a mixture."""
 
-from __future__ import annotations
-
 import errno
 import itertools
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A reader who knows the silos' sizes cannot solve a published gain for their values, and its interval stays right."""
 
-from __future__ import annotations
-
 import itertools
 import json
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """The bytes and statuses in docs/reference/http.md, on which client authors rely, agree with the code."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import xxhash

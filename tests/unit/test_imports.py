@@ -1,7 +1,5 @@
 """What `umbel.common.imports` leaves out or puts off is there when somebody needs it."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

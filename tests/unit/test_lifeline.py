@@ -1,7 +1,5 @@
 """A child that runs a user's code ends with its parent, even if the parent is killed."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """`make mutants SINCE=COMMIT` finds exactly the changed source lines, and never reuses results for other code."""
 
-from __future__ import annotations
-
 import os
 import runpy
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What certificates say, who accepts whom, and what lies on disk."""
 
-from __future__ import annotations
-
 import ssl
 import stat
 import time

@@ -1,7 +1,5 @@
 """The ports that tests choose for their servers are not chosen twice."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

@@ -1,7 +1,5 @@
 """HTTPS_PROXY and NO_PROXY, as other programs read them."""
 
-from __future__ import annotations
-
 import pytest
 
 from umbel.wire.proxies import ProxyError, excluded, proxy_for

@@ -1,7 +1,5 @@
 """The wording of the table of reasons. Other tests assert a reason's name."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

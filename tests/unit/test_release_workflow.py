@@ -1,7 +1,5 @@
 """Where the release workflow publishes. The step's script runs in bash, with the variables that GitHub would set."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The bill of materials of `make release` lists what a container of the image would see."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import json

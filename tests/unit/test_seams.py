@@ -1,7 +1,5 @@
 """Decisions that are made in one place stay there: what a strategy needs, and whether a job's updates are masked."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Callable
 from functools import cache

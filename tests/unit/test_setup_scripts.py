@@ -4,8 +4,6 @@ The scripts are the real ones, in a copy. Stand-ins play an old Python, an ordin
 not change the machine. `.ci/run` runs both scripts for real.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

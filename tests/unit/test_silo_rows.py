@@ -1,7 +1,5 @@
 """What is said about a silo that fails: its reason, its exception, its row, and the warnings."""
 
-from __future__ import annotations
-
 import errno
 import json
 import sys

@@ -1,7 +1,5 @@
 """If half of the silos are slow, their partial updates improve the model. The data are those of the digits example."""
 
-from __future__ import annotations
-
 import importlib
 import sys
 from collections.abc import Iterator

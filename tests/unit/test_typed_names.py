@@ -1,7 +1,5 @@
 """The lazy names of `umbel` are visible to a type checker, and no others are."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

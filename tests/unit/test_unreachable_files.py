@@ -1,7 +1,5 @@
 """A file that cannot be reached is not taken for absent where that would start anew, delete, or leave out data."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

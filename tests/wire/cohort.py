@@ -1,7 +1,5 @@
 """Four members that are played by the test, one of their rounds, and checks of its result."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager

@@ -1,8 +1,6 @@
 """One server for all tests of faults. If a fault left something behind, the tests after it would fail, which is
 intended."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 
 import pytest

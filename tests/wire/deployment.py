@@ -1,7 +1,5 @@
 """A job with a server process of its own, its certificates, and what its ports answer."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import json

@@ -1,7 +1,5 @@
 """Reads what a server first answers to a device."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

@@ -3,8 +3,6 @@
 ``python -m wire.half_upload URL FOLDER``: hex frames, one a line, on standard input; credentials in FOLDER.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from pathlib import Path

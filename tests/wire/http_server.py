@@ -1,7 +1,5 @@
 """A server of the protocol over HTTP, for requests that a test writes by hand."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 from umbel.conformance.played_server import PlayedServer

@@ -1,7 +1,5 @@
 """Simulates slow and broken lines: a relay on loopback that gives each connection a rate, a delay and breaks."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Coroutine, Iterator

@@ -5,8 +5,6 @@ asks.
 python odd_client.py WRONG URL NAME TLS_FOLDER
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Calls a server's admin port as its operator."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import aiohttp

@@ -1,7 +1,5 @@
 """Computes federated averaging the slow way: with all updates in memory, tensor by tensor, in float64."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import numpy as np

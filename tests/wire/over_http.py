@@ -3,8 +3,6 @@
 A refusal is raised as grpc.aio.AioRpcError with the code that the status stands for, so that one test holds for both.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import secrets

@@ -1,7 +1,5 @@
 """A job with a pool, and the key of its devices."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from umbel.wire import pki

@@ -1,7 +1,5 @@
 """Opens one more session for a silo."""
 
-from __future__ import annotations
-
 from .cohort import MALLORY, Cohort
 from .speaking import Member, dial
 

@@ -1,8 +1,6 @@
 """A member that a test plays with raw bytes over grpc.aio, so that it can send what a client must never send. For HTTP,
 `over_http` replaces its channel."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from typing import Any

@@ -1,7 +1,5 @@
 """How a server over HTTPS accepts connections when more callers come than it serves at a time."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """Silos get the final model although they, or the server, are away when the job ends."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 from collections.abc import Iterator

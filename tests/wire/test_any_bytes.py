@@ -5,8 +5,6 @@ Random bytes seldom get past the first check, so valid ones are damaged too. For
     UMBEL_TEST_EXAMPLES=5000 UMBEL_TEST_RANDOM=1 pytest tests/wire/test_any_bytes.py --timeout 0
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

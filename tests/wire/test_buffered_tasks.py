@@ -1,7 +1,5 @@
 """What a real server's tasks say in buffered mode."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Encoded updates: their length, their error, and that their bytes do not depend on how they are split into pieces."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """`umbel conformance` finds the fault of each client that has one, and none in `umbel client`."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`umbel conformance` leaves no worker of a client behind. A worker holds a named pipe, which closes when it ends."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Real listeners and clients in one process, around a played server: addresses, idle times and early answers."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

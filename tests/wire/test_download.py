@@ -1,7 +1,5 @@
 """Downloads over a line that breaks: received bytes are not sent again, but an older server may send everything."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A real server with played devices: who rests, what the server publishes, and the handover of the final model."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack
 from functools import partial

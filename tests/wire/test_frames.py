@@ -1,7 +1,5 @@
 """Frames that are encoded by hand equal protobuf's, and invalid frames are refused."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 import xxhash

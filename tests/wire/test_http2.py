@@ -1,7 +1,5 @@
 """A member that speaks HTTP/2 only, by a client library that is not ours."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack

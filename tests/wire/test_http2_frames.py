@@ -1,7 +1,5 @@
 """The HTTP/2 bridge frame by frame, over a transport in memory."""
 
-from __future__ import annotations
-
 import asyncio
 import tracemalloc
 from collections.abc import AsyncIterator, Callable

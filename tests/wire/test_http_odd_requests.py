@@ -1,7 +1,5 @@
 """Requests that HTTP allows and libraries make: they get the answer of docs/reference/http.md."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import http.client

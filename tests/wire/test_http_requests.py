@@ -1,7 +1,5 @@
 """Faults that only HTTP has, and its own abilities: ranges, tags, and messages that can be requested again."""
 
-from __future__ import annotations
-
 import pytest
 import xxhash
 

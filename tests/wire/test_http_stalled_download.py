@@ -1,7 +1,5 @@
 """A client receives the model intact even if it stops reading for a while."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

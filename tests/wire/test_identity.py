@@ -1,7 +1,5 @@
 """Only clients with one URI of this trust domain, certified by this authority, can connect, and only over TLS 1.3."""
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import subprocess

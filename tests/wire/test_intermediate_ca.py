@@ -1,7 +1,5 @@
 """A company's intermediate CA, made by OpenSSL, as the hub's authority."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A site's own Python may have an older Umbel than its agent, and that one knows nothing of `keepFiles`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A model as one flat buffer: no value is lost, every tensor is aligned, and updates have wider integers."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from hypothesis import given

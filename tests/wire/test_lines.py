@@ -1,7 +1,5 @@
 """Updates arrive over slow, long and broken lines if that is possible, and no byte is sent twice."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import suppress

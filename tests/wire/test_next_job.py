@@ -1,7 +1,5 @@
 """A device that waits for a job, on the real transports: what the server tells it, and what a failure leaves."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import weakref

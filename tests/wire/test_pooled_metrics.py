@@ -1,7 +1,5 @@
 """Prometheus gets a metric's value on the pooled data, from a real server."""
 
-from __future__ import annotations
-
 import math
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Devices of a pool: all have one certificate, and each a name of its own."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

@@ -1,8 +1,6 @@
 """Members that die, are slow, or open too many calls: the others finish the round, and the server is the same
 afterwards."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

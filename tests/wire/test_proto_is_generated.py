@@ -1,7 +1,5 @@
 """umbel_pb2 is generated from umbel.proto, and docs/reference/protocol.md explains all its names."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Plays the protocol from Hello to Stored, as docs/reference/protocol.md describes it."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

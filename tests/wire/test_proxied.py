@@ -1,7 +1,5 @@
 """A member whose site allows connections only through a proxy."""
 
-from __future__ import annotations
-
 import os
 import sys
 from urllib.parse import urlsplit

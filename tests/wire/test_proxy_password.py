@@ -1,7 +1,5 @@
 """No error and no log has a proxy's password, whatever the proxy answers. The proxy is a mock that opens no tunnel."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

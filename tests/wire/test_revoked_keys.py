@@ -1,7 +1,5 @@
 """A real server refuses a certificate that is still valid once the operator has pinned another key."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import grpc

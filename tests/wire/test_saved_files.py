@@ -1,7 +1,5 @@
 """A pod keeps the files of its code when the job ends, or the job's status says that they did not fit."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

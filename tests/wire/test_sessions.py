@@ -1,7 +1,5 @@
 """The control channel: messages out of turn or with invalid values, and several sessions of one silo."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Peers that go silent while their machine still acknowledges bytes: frozen ones, and those behind a broken relay."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """`umbel client --weight` against a real server. tests/reference pairs a site's weight with the other settings."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from contextlib import ExitStack

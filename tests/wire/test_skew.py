@@ -1,8 +1,6 @@
 """Members with other versions at a real server: played by the bytes of their Hello, and a whole client that is too
 old."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """After its job's end, a real server waits for an operator that stops it, and exits by itself for any other."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

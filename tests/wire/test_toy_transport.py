@@ -3,8 +3,6 @@
 As it keeps every byte that crosses, it also shows what never does: parameters that stay in their silo.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Faulty uploads are refused as documented and counted at the release, and the round continues without them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any
 

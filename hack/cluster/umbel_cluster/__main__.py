@@ -1,7 +1,5 @@
 """python -m umbel_cluster up|down NAME, list, images [--cluster NAME] [EXAMPLE ...]"""
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

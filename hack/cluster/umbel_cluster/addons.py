@@ -1,7 +1,5 @@
 """Installs a cluster's add-ons: DNS and the default StorageClass."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from .layout import Layout

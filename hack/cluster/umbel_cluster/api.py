@@ -1,7 +1,5 @@
 """A control plane without a node, on loopback: enough for custom resources, RBAC, watches and garbage collection."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

@@ -1,7 +1,5 @@
 """Container images without a builder: one layer, written as an OCI archive."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json

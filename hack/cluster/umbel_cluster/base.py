@@ -1,7 +1,5 @@
 """Builds the base image for machines that cannot reach a registry: a minimal Debian with Python."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

@@ -3,8 +3,6 @@
 Version 1 has a hierarchy for each controller, version 2 one for all.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

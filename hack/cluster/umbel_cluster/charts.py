@@ -1,7 +1,5 @@
 """The charts, rendered and installed by Helm itself."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path

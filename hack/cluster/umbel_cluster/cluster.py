@@ -1,7 +1,5 @@
 """The public interface of a cluster: `up`, `down`, and the operations on a running one."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

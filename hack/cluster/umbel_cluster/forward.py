@@ -3,8 +3,6 @@
 python -m umbel_cluster.forward DESCRIPTOR ADDRESS PORT [NAME]    inside; the socket was bound and listens outside
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -3,8 +3,6 @@
 Each image is cached under a fingerprint of its inputs, which include its parent image.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import hashlib

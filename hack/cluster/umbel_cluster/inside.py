@@ -4,8 +4,6 @@ When it exits, the whole cluster ends: the kernel kills what is in its process n
 disappear with their namespaces.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

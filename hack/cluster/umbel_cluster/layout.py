@@ -1,7 +1,5 @@
 """The names and addresses of one cluster. Two clusters on a machine share none of them."""
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import asdict, dataclass

@@ -1,7 +1,5 @@
 """System calls for namespaces, mounts and child processes."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import sys

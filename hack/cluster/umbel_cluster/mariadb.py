@@ -1,7 +1,5 @@
 """A real MariaDB in a temporary folder, for tests and benchmarks."""
 
-from __future__ import annotations
-
 import contextlib
 import getpass
 import os

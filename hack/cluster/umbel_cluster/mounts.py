@@ -3,8 +3,6 @@
 Every mount goes with the namespace, so that nothing is left to unmount.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

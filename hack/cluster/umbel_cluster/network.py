@@ -1,7 +1,5 @@
 """A cluster's network namespace: a node address, a bridge for pods, a veth link to every other cluster."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """The node of a cluster: containerd, kubelet and kube-proxy, with their configuration."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import subprocess

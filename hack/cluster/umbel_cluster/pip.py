@@ -1,7 +1,5 @@
 """The host's pip configuration, made usable inside an image's build without becoming part of the image."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

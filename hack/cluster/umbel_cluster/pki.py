@@ -1,7 +1,5 @@
 """The certificates of one cluster, and kubeconfigs that carry them."""
 
-from __future__ import annotations
-
 import base64
 import datetime
 import ipaddress

@@ -1,7 +1,5 @@
 """A control plane: etcd, kube-apiserver, kube-controller-manager, kube-scheduler."""
 
-from __future__ import annotations
-
 import subprocess
 from dataclasses import dataclass
 from pathlib import Path

@@ -5,8 +5,6 @@ free when it is chosen. This process also binds the UDP port of the same number 
 call, in any process, that the number is taken.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 import socket

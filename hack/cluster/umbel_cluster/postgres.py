@@ -1,7 +1,5 @@
 """A real PostgreSQL in a temporary folder, for tests and benchmarks."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Components: processes with a name and a log each, which die with the process that started them."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

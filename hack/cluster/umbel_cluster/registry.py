@@ -4,8 +4,6 @@ The node has no route out of its network namespace. So the registry listens on t
 same port of the host's loopback is forwarded to it. One name of an image then works for pushing and for pulling.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

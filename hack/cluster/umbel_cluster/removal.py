@@ -1,7 +1,5 @@
 """Removes a cluster's folder. Its images have tens of thousands of files, so that this may take a minute."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

@@ -3,8 +3,6 @@
 Each call of kubectl costs a tenth of a second of CPU, and a waiting test polls several times a second.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import http.client

@@ -3,8 +3,6 @@
 When it is asked to end, or the cluster's owner dies, it stops the cluster and removes what is left.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import json

@@ -1,7 +1,5 @@
 """Where the programs are: built once per machine by hack/tools/build, or installed from packages."""
 
-from __future__ import annotations
-
 import functools
 import os
 import shutil

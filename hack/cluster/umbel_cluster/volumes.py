@@ -3,8 +3,6 @@
 `local`, not `hostPath`: kubelet gives its files to a pod's fsGroup.
 """
 
-from __future__ import annotations
-
 import shutil
 import threading
 import time

@@ -1,7 +1,5 @@
 """python -m umbel_demo up|down FOLDER [--VARIABLE=VALUE ...]: what `make demo` and `make demo-down` run."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

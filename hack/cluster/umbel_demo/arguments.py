@@ -1,7 +1,5 @@
 """The variables of `make demo` and `make demo-down`, which the Makefile passes on as options."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import shlex

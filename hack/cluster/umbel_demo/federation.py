@@ -1,7 +1,5 @@
 """Installs the demo's hub and silos with Umbel's charts. Each silo holds one season of the tutorial's penguins."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tempfile

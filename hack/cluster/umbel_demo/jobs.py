@@ -1,7 +1,5 @@
 """Runs the demo's two jobs, and fetches their reports."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import yaml

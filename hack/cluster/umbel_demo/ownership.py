@@ -3,8 +3,6 @@
 The demo's namespaces have a label. Everything else that it makes is in them, or belongs to the Helm release of its hub.
 """
 
-from __future__ import annotations
-
 import json
 
 from umbel_cluster.tools import ClusterError

@@ -3,8 +3,6 @@
 Debian's Prometheus cannot ask Kubernetes for its targets. So it finds the pods by the DNS names of headless Services.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from urllib.parse import urlencode

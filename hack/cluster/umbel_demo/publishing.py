@@ -1,7 +1,5 @@
 """Builds the demo's images, and pushes them. Without a release, no base image is pulled: see `umbel_cluster.base`."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 Every program gets the kubeconfig as an argument. None may find a cluster in the environment or the home folder.
 """
 
-from __future__ import annotations
-
 import functools
 import json
 import os

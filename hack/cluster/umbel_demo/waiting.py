@@ -1,7 +1,5 @@
 """Waits for the cluster. If a pod's image cannot be pulled, the wait ends at once, and not after its time limit."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """The folder runs/demo, with what a user needs to go on: a kubeconfig, the reports, and a file to source."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -1,7 +1,5 @@
 """A site's job accounting: its own slurmdbd and database."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Pure functions that make the configuration of one site."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Daemons: each with a name and a log, and killed by the kernel when the thread that started it ends."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

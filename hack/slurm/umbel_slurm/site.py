@@ -1,7 +1,5 @@
 """The public interface of a site: `running`, and the operations on a running site."""
 
-from __future__ import annotations
-
 import contextlib
 import getpass
 import secrets

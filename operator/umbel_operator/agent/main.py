@@ -1,7 +1,5 @@
 """The agent process: joins the hub if that is necessary, and runs the agent until it is stopped."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

@@ -9,8 +9,6 @@ API server. So the agent checks every field again before it becomes a path, a na
 the silo. Unknown fields are ignored, because a later hub may have added them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Annotated, Any, Literal

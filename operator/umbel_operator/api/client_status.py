@@ -1,7 +1,5 @@
 """The status of a FederatedClient, which a silo's agent writes. The hub trusts nothing about its form."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Annotated, Any

@@ -4,8 +4,6 @@ A chart gives the labels to its pods in a variable. Commands that run elsewhere 
 operator's Lease, or of the silo chart's ConfigMap. `kube.Kube` adds them to what it writes.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any

@@ -3,8 +3,6 @@
 `merge`, `find` and `is_true` are for conditions in JSON, such as those of a pod.
 """
 
-from __future__ import annotations
-
 import datetime
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Digests that tell whether an object still is as it was applied, so that its content need not be kept."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Mapping

@@ -5,8 +5,6 @@ DisruptionTarget. The kubelet sets no such condition if a pod exceeds its own li
 message.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any

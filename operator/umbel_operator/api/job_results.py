@@ -1,7 +1,5 @@
 """The parts of a FederatedJob's status that describe its results: rounds, metrics, gains and the model."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Annotated

@@ -4,8 +4,6 @@ The commands of earlier releases read these keys, so add fields with a default, 
 change, run `make generate`. `stored_status` has the reader.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Annotated, Any

@@ -1,7 +1,5 @@
 """What hub and silo agree on about joining: names, paths, and the bundle that an administrator carries to the silo."""
 
-from __future__ import annotations
-
 import hashlib
 import ipaddress
 import re

@@ -1,8 +1,6 @@
 """Names and labels of everything that the control plane makes. They are deterministic, so a second try finds what the
 first one made."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 from functools import lru_cache

@@ -5,8 +5,6 @@ entry in the CustomResourceDefinition. The API server enforces the limits in a `
 that it accepts the reasons, states and keys of other releases.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, fields
 from datetime import datetime

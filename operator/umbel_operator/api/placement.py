@@ -5,8 +5,6 @@ the node of the pod that holds its disk. If it does not fit there, it waits, and
 pod that has started keeps its pin, because a change would restart it.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

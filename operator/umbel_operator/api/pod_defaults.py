@@ -4,8 +4,6 @@ They are not part of any digest, so that they restart no pod that an earlier ver
 get theirs from `_pods.tpl`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -3,8 +3,6 @@
 It meets Pod Security `restricted`, for the user of the client image.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Reads from a pod whether it waits for a node, and says how long a command waits for its pod. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The status of a Silo. The hub's operator writes it, and the join service two of its conditions."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Annotated, Any

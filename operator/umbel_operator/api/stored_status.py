@@ -1,7 +1,5 @@
 """Reads the status of a FederatedJob, as any release has stored it. No function here raises on a malformed status."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Reads the options that name the CAs of an API server's outer address."""
 
-from __future__ import annotations
-
 import ssl
 from pathlib import Path
 

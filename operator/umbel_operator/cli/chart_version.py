@@ -1,7 +1,5 @@
 """The option with which a chart checks that its image is not older than the chart's CRDs and roles."""
 
-from __future__ import annotations
-
 from importlib.metadata import version
 
 import click

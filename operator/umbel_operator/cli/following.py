@@ -1,7 +1,5 @@
 """Follows a job on a hub to its end, for `umbel status --wait` and for `SubmittedJob.wait`."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """``umbel hub``: commands of the operator and of the hub's administrator."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -1,7 +1,5 @@
 """``umbel hub backup`` and ``restore``."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -1,7 +1,5 @@
 """``umbel hub ca``: backup, restoration and rotation of the hub's certificate authority."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """``umbel hub entrance``: the process that the hub's chart runs at the hub's one address."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

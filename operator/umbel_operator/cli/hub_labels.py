@@ -1,7 +1,5 @@
 """Finds the hub's `commonLabels` for a command that runs outside the chart's pods."""
 
-from __future__ import annotations
-
 from umbel_operator.api import common_labels, names
 from umbel_operator.hub.settings import HubSettings
 from umbel_operator.kube import LEASE, ApiError, Kube

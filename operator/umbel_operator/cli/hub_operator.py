@@ -1,7 +1,5 @@
 """``umbel hub run``, ``uninstall`` and ``check``: the commands that the hub's chart uses."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

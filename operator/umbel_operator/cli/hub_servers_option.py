@@ -3,8 +3,6 @@
 Its value is the section `servers` of the hub chart's values, with `networkPolicy.metricsNamespaces`, written as JSON.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any, Literal

@@ -1,7 +1,5 @@
 """The option ``--traces`` of ``umbel hub run``, and the options that belong to it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from ipaddress import ip_network
 from typing import Any

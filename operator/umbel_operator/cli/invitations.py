@@ -1,7 +1,5 @@
 """Invites a silo: makes what its agent needs at the hub, and a token that admits one agent."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import secrets

@@ -1,7 +1,5 @@
 """Finds the user name that marks a job's submitter, and marks jobs and volumes as fetched."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from umbel_operator.api import names

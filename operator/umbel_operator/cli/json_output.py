@@ -1,7 +1,5 @@
 """The option ``--json``, which prints a command's typed result. docs/reference/json.md documents the keys."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import math

@@ -1,7 +1,5 @@
 """What the commands for the hub have in common: the options for its API server, and errors in one line."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path

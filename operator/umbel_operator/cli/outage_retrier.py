@@ -1,7 +1,5 @@
 """Repeats the requests of a long wait while the hub's API server restarts, or until an expired login is renewed."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

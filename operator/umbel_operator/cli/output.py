@@ -1,7 +1,5 @@
 """Writes files where the user of a command wants them."""
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 import stat

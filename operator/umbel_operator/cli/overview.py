@@ -1,7 +1,5 @@
 """`umbel hub status`: the state of the hub in a few lines, with warnings about everything that needs a person."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """``umbel pool``: fleets of devices that share one key."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The options and the confirmation that `umbel model prune` and `umbel agent prune` share."""
 
-from __future__ import annotations
-
 import re
 import sys
 

@@ -1,7 +1,5 @@
 """``umbel silo``: the silos that take part in the federation."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable

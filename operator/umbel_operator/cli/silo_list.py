@@ -1,7 +1,5 @@
 """What `umbel silo list` shows of each silo."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Self

@@ -4,8 +4,6 @@ The operator writes a status only when it changes, so an old one may well be tru
 For a user who may not read the Lease, the only sign is a job that has no status at all.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from umbel.common.contracts import job_states

@@ -1,7 +1,5 @@
 """Prints a table on standard output."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

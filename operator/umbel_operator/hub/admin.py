@@ -1,7 +1,5 @@
 """Requests to the admin port of a job's server, over mutual TLS."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Checks whether a hub works, for `helm test` and `umbel hub check`. Changes nothing."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from functools import partial
 

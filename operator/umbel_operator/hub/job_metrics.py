@@ -1,7 +1,5 @@
 """The values of the operator's metrics about one job, read from its spec and status. They name no silo. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from functools import cached_property
 from typing import Any

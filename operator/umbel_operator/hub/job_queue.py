@@ -1,7 +1,5 @@
 """The queue of the jobs that compete for silos: what each asks for, and its position. `planning.turns` moves them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property

@@ -8,8 +8,6 @@ A renewal has to come back on a watch. A process whose watches have silently die
 does not pass this check.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import datetime

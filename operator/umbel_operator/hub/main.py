@@ -1,7 +1,5 @@
 """The operator process: makes its parts, runs them and stops them."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -1,7 +1,5 @@
 """The observed state of one FederatedJob: all that a reconcile depends on, besides the job itself and the time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal

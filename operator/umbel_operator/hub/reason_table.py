@@ -4,8 +4,6 @@ A reason without a row, such as one of a newer hub, is shown as it is. In advice
 The reasons of a silo have their rows in `umbel.status.reasons`.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from umbel.common.contracts import failure_codes, job_states

@@ -1,7 +1,5 @@
 """The reasons of the hub's conditions and events. Those of a silo are in `umbel.status.reasons`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from umbel.common.contracts import job_states

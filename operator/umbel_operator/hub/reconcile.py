@@ -20,8 +20,6 @@ It promises:
   its silos have approved.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from dataclasses import replace

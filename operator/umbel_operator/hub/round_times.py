@@ -5,8 +5,6 @@ is a write of the job's status, and would tell its readers when the slowest silo
 when a round opens, and again only when the job has been edited, or has waited for queued silos.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from umbel.common.contracts import job_states

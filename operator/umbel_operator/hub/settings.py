@@ -1,7 +1,5 @@
 """The settings of the hub, which are chosen when it is installed."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from importlib.metadata import version as installed_version

@@ -3,8 +3,6 @@
 Every step may be repeated. An operator that does not work any more delays the steps, but does not stop them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Mapping

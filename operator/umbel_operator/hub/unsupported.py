@@ -3,8 +3,6 @@
 An administrator asks before an upgrade, so this reads only what a hub of every supported release has.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

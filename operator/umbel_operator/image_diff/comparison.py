@@ -1,7 +1,5 @@
 """Finds what differs between two images on one platform, and downloads as few layers as that needs."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace

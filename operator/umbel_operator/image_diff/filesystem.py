@@ -4,8 +4,6 @@ Some storage drivers unpack a layer on top of the lower layers' files. Others un
 the merging to overlayfs. The two agree on what image builders write, but not on every valid archive.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections import defaultdict

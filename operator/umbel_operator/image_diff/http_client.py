@@ -1,7 +1,5 @@
 """A blocking HTTP client that shares its proxy handling with the agent's other connections."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

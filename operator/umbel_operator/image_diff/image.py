@@ -1,7 +1,5 @@
 """Reads an image's manifests and settings: which platforms it has, and which layers each of them has."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

@@ -1,7 +1,5 @@
 """Reads the entries of one layer as a stream. A file is known by its digest, so its size costs no memory."""
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import io

@@ -1,7 +1,5 @@
 """Downloads layers, and keeps their entries and a bounded amount of their text in memory."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from collections.abc import Callable, Collection, Iterator

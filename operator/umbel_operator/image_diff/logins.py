@@ -1,7 +1,5 @@
 """Finds the login and the certificates that podman or Docker would use for a registry."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -4,8 +4,6 @@ A package lists its files in its RECORD. The image's author controls that list, 
 to or shadows an unchanged package, Umbel, or code that Python runs at start-up.
 """
 
-from __future__ import annotations
-
 import base64
 import csv
 import posixpath

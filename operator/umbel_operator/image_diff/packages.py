@@ -1,7 +1,5 @@
 """The installed packages of an image, by name and version, as its files declare them. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple

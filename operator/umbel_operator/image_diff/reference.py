@@ -1,7 +1,5 @@
 """The name of an image, read as podman and Docker read it. Pure."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Fetches the manifests and blobs of one repository, and checks each against its digest."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import json

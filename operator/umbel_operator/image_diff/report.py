@@ -1,7 +1,5 @@
 """Writes the differences between two images as lines for a terminal. It says what differs, and judges nothing."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 

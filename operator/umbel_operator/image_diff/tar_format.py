@@ -6,8 +6,6 @@ the conflict, so the same archive could show one file here and unpack another in
 An entry is a USTAR or GNU header, preceded either by one PAX header or by GNU long names, but never by both.
 """
 
-from __future__ import annotations
-
 import re
 import stat
 from collections.abc import Callable, Iterator

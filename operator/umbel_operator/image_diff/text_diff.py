@@ -1,7 +1,5 @@
 """The unified diff of two texts, in bounded time. Pure."""
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Iterator, Sequence
 

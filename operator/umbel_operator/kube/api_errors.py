@@ -1,7 +1,5 @@
 """The errors of a Kubernetes API server: how they are read from an answer, and which of them may pass."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Awaitable
 from typing import Any

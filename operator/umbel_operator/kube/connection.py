@@ -4,8 +4,6 @@ The `kubernetes` package makes the TLS context, the connections and the requests
 they were made with, so `ApiConnection` replaces a client whose credentials have changed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import tempfile

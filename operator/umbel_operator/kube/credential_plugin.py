@@ -1,7 +1,5 @@
 """Runs the credential plugin that a kubeconfig names under ``exec``, and lets it talk to the user as kubectl does."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

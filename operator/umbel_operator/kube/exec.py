@@ -3,8 +3,6 @@
 The `kubernetes` package would keep all of the output in memory and decode it as text.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 

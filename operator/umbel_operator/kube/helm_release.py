@@ -3,8 +3,6 @@
 To kustomize, and after `helm template`, a hook is an ordinary Job that runs as soon as it is applied.
 """
 
-from __future__ import annotations
-
 from umbel_operator.kube import SECRET, Kube
 
 

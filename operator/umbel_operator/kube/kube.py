@@ -4,8 +4,6 @@ It has no models of objects, caches nothing, and repeats only watches and reques
 how the server is reached.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import email.utils

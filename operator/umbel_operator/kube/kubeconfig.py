@@ -14,8 +14,6 @@ kubeconfig. The rest is done here, because version 37 of the package gets it wro
 The package is imported only when it is needed, because that takes half a second.
 """
 
-from __future__ import annotations
-
 import base64
 import os
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Stops the Deployment of the operator or of an agent before its release is uninstalled."""
 
-from __future__ import annotations
-
 from umbel_operator.kube import DEPLOYMENT, ApiError, Kube
 
 

@@ -5,8 +5,6 @@ cluster. But the attach controller writes an Event into the namespace whenever i
 claim counts as attached once such an Event names its volume: at the latest when a pod has landed on another node.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Collection

@@ -1,7 +1,5 @@
 """The objects that give a silo access to the hub: its Silo, its namespace, and the permissions of its agent there."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from typing import Any
 

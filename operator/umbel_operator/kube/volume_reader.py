@@ -1,7 +1,5 @@
 """Runs a command that reads a volume: in the container that has mounted it, or else in a pod made for this."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import io

@@ -1,7 +1,5 @@
 """Serves the probes and the metrics of a process, and has what commands know of the operator's Lease."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from aiohttp import web

@@ -1,8 +1,6 @@
 """The log of agent and operator: JSON lines with a closed list of fields. They never contain what a user's code prints,
 and no tokens, keys or certificates."""
 
-from __future__ import annotations
-
 import datetime
 import json
 import logging

@@ -5,8 +5,6 @@ The values of all labels are known beforehand, and no silo is named. The names o
 ``fl_federatedjob_``, so that they are not added to those of the job's server.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final

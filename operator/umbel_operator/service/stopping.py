@@ -1,7 +1,5 @@
 """Ends a process's work in order when it is told to stop."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import signal

@@ -4,8 +4,6 @@ Each direction holds only a few frames; then its sender has to wait. A receiver 
 would not answer a WebSocket's ping meanwhile. So each end sends empty messages, which need no answer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable

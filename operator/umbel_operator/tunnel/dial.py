@@ -3,8 +3,6 @@
 A proxy, an ingress and the entrance lie on the route, each with another owner. So every failure names its hop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

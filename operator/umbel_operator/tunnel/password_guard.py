@@ -4,8 +4,6 @@ The agent, its outlet and the administrator's commands share notes, which say wh
 known by its fingerprint, so a corrected one is tried at once. Without the notes, each process still waits by itself.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

@@ -6,8 +6,6 @@
 3. The entrance sends a `TunnelVerdict`. If that is no refusal, binary messages then carry the connection's bytes.
 """
 
-from __future__ import annotations
-
 import json
 
 from cryptography.exceptions import InvalidSignature

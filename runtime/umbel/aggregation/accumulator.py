@@ -25,8 +25,6 @@ summed too, in finer steps.
 Buffers and integers have no such bound. They are summed by `value_sum`.
 """
 
-from __future__ import annotations
-
 import math
 import struct
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ squares usually have one solution, which tells each silo's value. After the blur
 so the gain has no bias, and they keep zeros and signs, so the count of improvements stays exact.
 """
 
-from __future__ import annotations
-
 import hmac
 import json
 import secrets

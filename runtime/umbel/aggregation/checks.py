@@ -4,8 +4,6 @@ For most blocks a dot product is enough: no component is larger than the root of
 finite if a component is not. Only if the sum exceeds the square of the limit are the components themselves compared.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

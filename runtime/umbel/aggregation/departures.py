@@ -3,8 +3,6 @@
 A round's record counts them under ``departures``, and the console and the server's log explain each kind once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 STEP_CAP = "stepCap"  # counts updates

@@ -4,8 +4,6 @@ All the digits of a loss would tell a reader who knows the patients' scores whic
 and return parts of a round's record as JSON, and never change their arguments.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from typing import Any

@@ -7,8 +7,6 @@ Limbs are digits in base 2^52: three for the fraction, and three for the integer
 limbs (0, 0, 2^51, 2, 0, 0). An array has the lowest limbs of all its values first.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ A silo's difference is the model's value of a metric less the baseline's, on the
 needs only the sums of the differences and of their squares, so it works under masks. Every silo has the same weight.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

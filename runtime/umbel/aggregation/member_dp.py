@@ -4,8 +4,6 @@ For whole members (DP-FedAvg: McMahan 2018, arXiv 1710.06963) it clips each upda
 and divides by a fixed number. Under DP-SGD the silos add the noise. In both cases no metric is released without noise.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping

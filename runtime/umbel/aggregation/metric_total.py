@@ -1,7 +1,5 @@
 """The exact sum of one metric over silos, and what can be computed from it."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Iterable, Mapping

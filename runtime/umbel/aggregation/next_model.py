@@ -1,7 +1,5 @@
 """Computes the next model from the sum of the updates, block by block."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass

@@ -9,8 +9,6 @@ The functions take and return parts of a round's record as JSON, so that they al
 earlier releases.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any

@@ -7,8 +7,6 @@ value for each trained component. They come first, are padded to eight bytes, an
     reply       the change of the silo's control variate, and then its update (``up``)
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property

@@ -9,8 +9,6 @@
 Everything that is left out, clipped or withheld is counted.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping

@@ -9,8 +9,6 @@ For each update the strategy says how much it weighs and how it is scaled. The u
 floating-point buffers of an update are values here, and everything else is a difference.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence

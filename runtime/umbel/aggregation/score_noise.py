@@ -4,8 +4,6 @@ The noise follows from a secret and the table's counts. Equal tables share it, s
 second draw to average. The secret is part of the server's state, which ``spec.continueFrom`` inherits.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Mapping, Sequence
 from itertools import accumulate, pairwise

@@ -3,8 +3,6 @@
 Robust strategies, such as the median and Krum, need each update and not only their sum.
 """
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import Iterator
 

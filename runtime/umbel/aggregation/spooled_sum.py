@@ -5,8 +5,6 @@ read and summed with the arithmetic of `Accumulator`. Each component is summed b
 same.
 """
 
-from __future__ import annotations
-
 import math
 from fractions import Fraction
 from typing import NamedTuple, Protocol

@@ -5,8 +5,6 @@ sum. It never sees an update itself. To use a strategy of your own, write a subc
 ``module:Class`` in ``spec.strategy.name``.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ pass needs only counts of silos. Under secure aggregation the silos run it thems
 gets no sum of a level that only one of them has. The second pass runs at the server, on the counts of examples.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from itertools import chain
 from typing import Any, NamedTuple

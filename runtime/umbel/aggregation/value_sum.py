@@ -10,8 +10,6 @@ Then 310 arrives. The window moves up to the hundreds and tens, which drops the 
 other order gives the same, because no carry has moved a part of a dropped digit into a position that stays.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from typing import Any

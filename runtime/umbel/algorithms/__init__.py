@@ -3,8 +3,6 @@
 Start with `fedavg`. Each family has one file, and `algorithm` is the base class of algorithms with client-side logic.
 """
 
-from __future__ import annotations
-
 import importlib
 import inspect
 from collections.abc import Mapping

@@ -9,8 +9,6 @@ Adam (Kingma 2014, arXiv 1412.6980). This makes up for m and v beginning near ze
 The parameters and their defaults are in `umbel.manifest.strategies`.
 """
 
-from __future__ import annotations
-
 import math
 from abc import abstractmethod
 from collections.abc import Mapping

@@ -9,8 +9,6 @@ An algorithm sees the trained weights of a model as one float64 vector. Buffers 
 arrays have one row for each client: a real silo has one row, and a simulation may pass many clients at once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, ClassVar, Protocol

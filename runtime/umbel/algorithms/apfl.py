@@ -12,8 +12,6 @@ A client keeps and evaluates v̄ as its training has left it. Over many local st
 does, so α often falls to 0. A mixture with the next global model in place of w would then be that model itself.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from umbel.aggregation.strategy import Floats

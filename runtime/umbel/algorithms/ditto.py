@@ -7,8 +7,6 @@ The common model x is trained as by FedAvg. In the same round, each client also 
 The clients evaluate their own models. With λ = 0 they train alone; the larger λ is, the closer they stay to x.
 """
 
-from __future__ import annotations
-
 from umbel.aggregation.strategy import Floats
 from umbel.algorithms.algorithm import Algorithm, Silo
 

@@ -7,8 +7,6 @@ If the model is x when client k sends x_k, and has changed s times since the cli
 The round engine does it in buffered mode with rounds of one update.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from umbel.aggregation.single_updates import RebasingStrategy

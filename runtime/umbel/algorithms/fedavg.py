@@ -4,8 +4,6 @@ x is the model, η the server learning rate, and p_k the silo's weight. FedProx 
 at the server.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from umbel.aggregation.strategy import Admission, Aggregate, Floats, RoundStart, Strategy, UpdateFacts

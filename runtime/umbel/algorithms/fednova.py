@@ -11,8 +11,6 @@ steps is multiplied by at most ``cap``. Its factor τ_eff/‖a_k‖₁ is needed
 from the steps that earlier updates planned. In the first round, the steps that the silo itself planned are used.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import ClassVar
 

@@ -3,8 +3,6 @@
 FedAvgM (Hsu 2019, arXiv 1909.06335) steps by η m, and DiLoCo (Douillard 2023, arXiv 2311.08105) by η (Δ + β m).
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from umbel.aggregation.strategy import Aggregate, Floats

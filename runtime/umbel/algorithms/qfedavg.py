@@ -14,8 +14,6 @@ Every F is divided by a reference F₀ that is fixed when the round opens. This 
 For the same reason r^q stays within 2¹⁶: above q = 4 the cap of F/F₀ is 2^(16/q).
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from typing import Any, ClassVar

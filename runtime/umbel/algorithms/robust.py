@@ -1,7 +1,5 @@
 """Byzantine-robust strategies: a few faulty or hostile silos cannot spoil the model. All silos weigh the same."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from umbel.aggregation.single_updates import SingleUpdates, SingleUpdateStrategy

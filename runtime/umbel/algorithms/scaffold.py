@@ -14,8 +14,6 @@ A client that does not train a tensor leaves it as it is, and its c_k there is 0
 the optimum of the other clients, and does not move if none of them trains it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The base class of strategies with arrays that are kept from round to round and survive a restart."""
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import Collection, Mapping
 from typing import Any

@@ -4,8 +4,6 @@
 and `report` does not. Start with `driver`.
 """
 
-from __future__ import annotations
-
 import importlib
 from typing import Any
 

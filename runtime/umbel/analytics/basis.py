@@ -1,7 +1,5 @@
 """Computes what every result says about its basis: the numbers of silos and rows that are in it, and left out of it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

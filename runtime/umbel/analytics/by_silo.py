@@ -5,8 +5,6 @@ silo, and the hub gets no sums of a single one. These estimates are rounded unde
 ones could be subtracted from the pooled result.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

@@ -13,8 +13,6 @@ A step that fails leaves a message and no numbers, and the other steps go on. Th
 so a restarted server continues with the first unfinished one.
 """
 
-from __future__ import annotations
-
 from typing import Any, assert_never
 
 from umbel.analytics.basis import BasisQuestions

@@ -1,7 +1,5 @@
 """The grid on which the edges of bins lie: the decimal numbers with at most ``digits`` significant digits."""
 
-from __future__ import annotations
-
 import math
 from decimal import Context, Decimal
 

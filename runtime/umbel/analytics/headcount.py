@@ -4,8 +4,6 @@ One patient with twelve visits must not pass for a group of twelve. If the site 
 person, every batch has the persons' numbers under the key `PERSON`. Otherwise each row is taken for one person.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator
 from typing import Any

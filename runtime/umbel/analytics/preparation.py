@@ -4,8 +4,6 @@
 ``spec.prepare`` and ``spec.data`` that it has approved, and never from a question.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """Bounds the values that a model's rounded coefficient can have had. ``row`` is that coefficient in a result."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

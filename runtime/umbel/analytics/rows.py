@@ -1,7 +1,5 @@
 """The rows of a step in a silo. A payload names the step by its index; all else comes from the approved analysis."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 import numpy as np

@@ -4,8 +4,6 @@ The list follows from the steps, and not from one run: a silo that is too small 
 model's sums in the job. A test checks it against the questions that analyses ask.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NamedTuple
 

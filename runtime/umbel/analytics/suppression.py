@@ -6,8 +6,6 @@ are hidden, until each small count could have another value without contradictin
 reader is assumed to know the total of every table.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

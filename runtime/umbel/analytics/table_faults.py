@@ -4,8 +4,6 @@ A job stops at the first fault. Here the same reader runs again after each, with
 corrections is enough. Then each step whose columns could be read looks at its rows, as it would in the job.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Types of options that take an address."""
 
-from __future__ import annotations
-
 from urllib.parse import urlsplit
 
 import click

@@ -1,7 +1,5 @@
 """``umbel build``: builds a job's image, tries it, pushes it, and writes its digest into the manifest."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

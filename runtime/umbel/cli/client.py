@@ -1,7 +1,5 @@
 """``umbel client``: takes part in a job as one silo, until the job has ended."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -1,7 +1,5 @@
 """Shows a client's progress in the lines of `umbel run`. It draws no table, since the job's code prints here too."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """Parses and validates ``umbel client --jobs``."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 

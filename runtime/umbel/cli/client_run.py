@@ -1,7 +1,5 @@
 """Runs the client that ``umbel client`` has set up: it trains, follows the first rank, or answers questions."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """``umbel compare``: simulates several jobs, each with several seeds, and shows them side by side."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Runs the simulations of a comparison for `umbel compare`, and prints the result."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path

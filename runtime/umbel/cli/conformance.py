@@ -1,7 +1,5 @@
 """``umbel conformance``: plays the server against a client, and shows what it does right and wrong."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import shutil

@@ -1,7 +1,5 @@
 """``umbel run --dry-run``: prints the manifest with all default values, an estimate for a round, and warnings."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """``umbel export``: writes a job's model as a folder that loads without Umbel."""
 
-from __future__ import annotations
-
 import signal
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Checks the folders that a server or client is called with, before anything starts."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

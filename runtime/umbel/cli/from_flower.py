@@ -1,7 +1,5 @@
 """``umbel new --from-flower``: adds a manifest and a client to the folder of a Flower app."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Lists a group's commands under headings in its ``--help``."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 import click

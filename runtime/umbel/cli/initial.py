@@ -1,7 +1,5 @@
 """``umbel initial``: writes a script's initial model on this machine, for a server that cannot run the script."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

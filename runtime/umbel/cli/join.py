@@ -1,7 +1,5 @@
 """``umbel join``: takes part in a run on another machine, as one of its silos."""
 
-from __future__ import annotations
-
 import os
 from functools import partial
 from pathlib import Path

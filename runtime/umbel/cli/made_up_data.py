@@ -4,8 +4,6 @@
 server's sample.
 """
 
-from __future__ import annotations
-
 import gzip
 import json
 import struct

@@ -4,8 +4,6 @@ A subcommand is imported only when it is called, so that processes start quickly
 entry-point group ``umbel.commands``.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import importlib

@@ -1,7 +1,5 @@
 """``umbel new``: writes a job and its code, which run at once, or the manifest for a script that exists."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """What `umbel run` and `umbel simulate` have in common for a job with an analysis or a program."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 

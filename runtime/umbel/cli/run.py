@@ -1,7 +1,5 @@
 """``umbel run``: runs a job on one machine, with the same server, clients and protocol as on several."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What `umbel run` and `umbel submit` print of a job: its first line, its progress and its outcome."""
 
-from __future__ import annotations
-
 import sys
 
 import click

@@ -1,7 +1,5 @@
 """``umbel server``: runs the server of one job."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -1,7 +1,5 @@
 """``umbel simulate``: trains a job with virtual clients."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Runs a simulation for `umbel simulate`, and prints the result."""
 
-from __future__ import annotations
-
 import signal
 import sys
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """The entry point of the command `umbel`. Ctrl-C ends it without a traceback, even while modules are imported."""
 
-from __future__ import annotations
-
 import contextlib
 import importlib.util
 import os

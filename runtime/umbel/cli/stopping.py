@@ -1,7 +1,5 @@
 """Stops a client at a signal, after it has sent its current work if there is time."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from collections.abc import Awaitable, Callable, Coroutine

@@ -4,8 +4,6 @@ This happens if the terminal lacks a character, or if the output goes to a file 
 the exit code, the logs and the report still tell the result.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

@@ -1,7 +1,5 @@
 """``umbel submit``: runs a job on a hub as `umbel run` runs it here, from the build of its image to its results."""
 
-from __future__ import annotations
-
 import contextlib
 import signal
 import sys

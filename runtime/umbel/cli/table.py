@@ -1,7 +1,5 @@
 """``umbel table``: shows how a silo's table is read. Nothing leaves the machine."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any

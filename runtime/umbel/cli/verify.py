@@ -1,7 +1,5 @@
 """``umbel verify``: checks a model's file against its record."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -4,8 +4,6 @@ This runs in the user's process. If the user's code raises or returns something 
 explanation goes to the silo's own log. The server is told that the silo declined, and the `Failure`.
 """
 
-from __future__ import annotations
-
 import errno
 import json
 import logging

@@ -1,7 +1,5 @@
 """Checks before a job starts that code which cannot train fits the job."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

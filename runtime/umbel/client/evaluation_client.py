@@ -1,7 +1,5 @@
 """Completes a client that has no `fit`, and so can only run in an evaluation job."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -8,8 +8,6 @@ Callers wait until the first training has ended. By then the peak memory of the 
 finished its imports, which could conflict with importing Numba in a background thread.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 

@@ -6,8 +6,6 @@ weights, the number of bytes that stay in the silos, the model's settings, and t
 process has no access to data or to the server's memory.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Imports the user's client, which is named as ``module:object``."""
 
-from __future__ import annotations
-
 import importlib
 import importlib.util
 import os

@@ -1,7 +1,5 @@
 """Growing pauses between tries. They are random, so that many processes that failed together do not return together."""
 
-from __future__ import annotations
-
 import random
 
 FIRST_SECONDS = 1.0

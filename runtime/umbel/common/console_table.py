@@ -1,7 +1,5 @@
 """Aligns the columns of a table for the console."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 

@@ -1,7 +1,5 @@
 """Spreads independent work over cores. Unless a process has called `use`, it is done in the caller's thread."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 

@@ -7,8 +7,6 @@ process that ends in between. ``durable`` also protects against a machine that d
 rename, and the rename is on disk at the end.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

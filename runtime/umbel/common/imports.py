@@ -1,7 +1,5 @@
 """Helpers that skip slow parts of imports, and that patch a library only after the user's code has imported it."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import importlib.util

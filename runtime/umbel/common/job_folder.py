@@ -1,7 +1,5 @@
 """A job is named by its manifest or by its folder, in every command and in Python."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

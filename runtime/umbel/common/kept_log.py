@@ -1,7 +1,5 @@
 """Copies what a process and its children print into a file, because the log of a pod ends with the pod."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

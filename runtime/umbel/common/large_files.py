@@ -4,8 +4,6 @@ A checkpoint is read only after a restart. Finding fresh pages of the cache for 
 the copy itself, and they count against a pod's memory.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import mmap

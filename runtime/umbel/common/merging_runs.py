@@ -1,7 +1,5 @@
 """Merges neighbors in a sequence until each run of them passes a privacy threshold."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 

@@ -4,8 +4,6 @@
 connection that is being closed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable
 

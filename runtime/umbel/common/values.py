@@ -1,7 +1,5 @@
 """A fast dataclass for small values that are created thousands of times per second."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import dataclass_transform
 

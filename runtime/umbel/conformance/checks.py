@@ -1,7 +1,5 @@
 """Checks of a job's usual course, from Hello to its end."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

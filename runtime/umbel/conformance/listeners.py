@@ -2,8 +2,6 @@
 neither.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 

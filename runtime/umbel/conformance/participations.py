@@ -1,7 +1,5 @@
 """The checks of the optional feature ``counts-participations``, which a job with ``maxParticipations`` needs."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable
 from typing import Any

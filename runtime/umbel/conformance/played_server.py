@@ -1,7 +1,5 @@
 """A server that does nothing by itself: a check says what it sends and what it answers."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, AsyncIterator

@@ -1,7 +1,5 @@
 """Checks in which the server refuses a session, or cannot be trusted."""
 
-from __future__ import annotations
-
 import asyncio
 
 from umbel.conformance.scenario import ClientFault, Scenario

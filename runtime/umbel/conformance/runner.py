@@ -1,7 +1,5 @@
 """Runs the checks: each with a new server and a new process of the client, on loopback."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

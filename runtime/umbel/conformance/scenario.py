@@ -1,7 +1,5 @@
 """What a check needs: the server that it plays, the client's process, and waiting with a limit."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -3,8 +3,6 @@
 Each plays the server for one new process of the client. The docstring of its function says what a client has to do.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass

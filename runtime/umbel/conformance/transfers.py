@@ -1,7 +1,5 @@
 """Checks in which a model or an update does not get through at the first try."""
 
-from __future__ import annotations
-
 import asyncio
 
 from umbel.conformance.scenario import ACCEPTED, AGAIN, CLOSED, ClientFault, Scenario

@@ -5,8 +5,6 @@ whenever the rare silo is away, its class totals could be subtracted from those 
 may have a rare class unless it has shown its own metrics before.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 

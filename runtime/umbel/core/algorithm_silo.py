@@ -8,8 +8,6 @@ The algorithm sees the trained weights as float64 vectors, with one row for each
 those and the model's bytes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Decides whether a model is the best one so far, if ``spec.model.keep`` asks for that."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -4,8 +4,6 @@ After each step, the client's weights are shown to `TaskBatch.after_step`: the a
 module of a torch adapter. Code that trains a copy of them shows no change, and its algorithm acts once a round.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

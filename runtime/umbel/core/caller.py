@@ -11,8 +11,6 @@ A real silo and a simulation each have a subclass of `Caller`. It says where the
 its time come from, and who is told about a fault.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 from abc import ABC, abstractmethod

@@ -9,8 +9,6 @@ no message, until ``minCohort`` silos have sent the same names. Then they are st
 aggregation or differential privacy no name leaves a silo, which sends `ranks` instead.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final

@@ -11,8 +11,6 @@ round's metrics are published. If a round cannot be committed, the last checkpoi
 the engine's state at that moment, because the engine may go on before the step's turn comes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial

@@ -17,8 +17,6 @@ level. That does not depend on the counts, so no other silo's table can be solve
 The test silos' results then pass through `umbel.aggregation.partial_metrics`, and all results through the gate.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Mapping
 from copy import deepcopy

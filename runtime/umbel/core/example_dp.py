@@ -5,8 +5,6 @@ refuses a client that cannot. Metrics are counted so that one unit has a bounded
 Any other metric is withheld.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 

@@ -5,8 +5,6 @@ published: a baseline stays the same from round to round, so a series of gains c
 For the same reason, differences that come without masks are blurred here. Under masks, each silo blurs its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from functools import partial

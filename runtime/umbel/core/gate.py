@@ -13,8 +13,6 @@ Scripts, ``model.keep`` and ``stopWhen`` get the exact values instead, so the ga
 last. None applies to a pool, or under differential privacy.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -7,8 +7,6 @@ is an update together with such vectors. ``down`` is the layout of the model, an
 differences, the strategy changes a precise copy, so that small steps add up and are not rounded away.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Keeps the parts of evaluations that are published only when the job ends."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 

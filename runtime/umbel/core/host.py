@@ -3,8 +3,6 @@
 A server awaits threads and files in these methods. A simulation waits for nothing, and runs each step by `complete`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import Any, Protocol
 

@@ -6,8 +6,6 @@ and is added to the next update. It is at most a fourteenth of its group's large
 The work is done in pieces, so a silo needs memory only for the residual and the encoded update: 2.5 bytes a weight.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import accumulate
 from typing import Any

@@ -12,8 +12,6 @@ It does no IO and stores nothing. A new state counts only once the server has co
 it until then. So an update that is refused or comes too late leaves no trace in the silo.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 

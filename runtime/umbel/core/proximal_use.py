@@ -1,7 +1,5 @@
 """Finds out whether a client's training has looked at the strategy's ``mu``. If not, FedProx is FedAvg for it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Fills the record of each round: sums the silos' metrics, and passes them through the thresholds and the gate."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any

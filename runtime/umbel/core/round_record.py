@@ -3,8 +3,6 @@
 It is filled while the round runs. Nothing of it leaves the server before the round is released.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any

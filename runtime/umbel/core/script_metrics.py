@@ -4,8 +4,6 @@ A closing round that leaves the model unchanged evaluates the same model a secon
 new metric names, and the names of the round before keep their values.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import Any

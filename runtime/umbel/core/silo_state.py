@@ -3,8 +3,6 @@
 Private parameters have their own names. The other parts have a prefix. A state is never changed in place.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The global model of a server with ``spec.server.spool``; see `umbel.server.spool`."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 

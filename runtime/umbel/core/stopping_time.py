@@ -4,8 +4,6 @@
 virtual, adds the time that its own upload needs.
 """
 
-from __future__ import annotations
-
 UPLOAD_MARGIN = 1.25  # for an upload that is slower than the last transfer
 MAX_LEAD_SHARE = (
     0.9  # of the time that is left: a silo with too high an estimate still trains, uploads, and corrects it

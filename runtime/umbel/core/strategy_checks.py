@@ -1,7 +1,5 @@
 """Checks the requirements on a model and a strategy that cannot be checked from the manifest alone."""
 
-from __future__ import annotations
-
 from umbel.aggregation.member_dp import explain_unprotected_buffer
 from umbel.aggregation.single_updates import SingleUpdateStrategy
 from umbel.aggregation.strategy import Strategy, StrategyError

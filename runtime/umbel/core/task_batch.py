@@ -1,7 +1,5 @@
 """The tasks that a participant gets, and their results. Each client has one row; a real silo is a batch of one."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from functools import cached_property

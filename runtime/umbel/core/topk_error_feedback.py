@@ -9,8 +9,6 @@ The values that are sent are the largest by magnitude × rounds since they were 
 such solvers would for ever send the components on which the silos disagree, and never the others.
 """
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

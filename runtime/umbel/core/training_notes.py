@@ -4,8 +4,6 @@ The participant and the algorithms pass these notes on unread. A real silo puts 
 simulation straight into the event `UpdateArrived`.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from umbel.sdk.step_counter import StepCounter

@@ -1,7 +1,5 @@
 """Explains why an evaluation has not published a metric, for the job's warnings."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from umbel.aggregation.release import (

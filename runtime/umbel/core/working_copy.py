@@ -6,8 +6,6 @@ are reused in every round, because touching new memory takes longer than the ari
 tensors of the server's layout. Private parameters are kept in arrays of their own.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 from typing import Any

@@ -3,8 +3,6 @@
 The answer is in a file. The exit code is 1 if stderr has something to add to it, such as a traceback.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -4,8 +4,6 @@ The record names the silos, so it is not copied. The card takes only numbers and
 quotes from the job, such as its `config`, the silos' names are replaced.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Collection, Iterator

@@ -1,7 +1,5 @@
 """Runs an export. Its folder appears only when all of it is written."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """What an export asks of its child process, and the answer. Both travel as JSON."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Finds the model to export, its record, and the settings with which its job has built it."""
 
-from __future__ import annotations
-
 import contextlib
 from dataclasses import dataclass
 from pathlib import Path

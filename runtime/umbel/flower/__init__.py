@@ -1,7 +1,5 @@
 """Clients for apps that were written for Flower."""
 
-from __future__ import annotations
-
 from umbel.frameworks.flower.client import federate
 from umbel.frameworks.flower.library import FlowerError
 

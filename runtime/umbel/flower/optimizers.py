@@ -4,8 +4,6 @@ Umbel's own follow Reddi et al. 2021, where the second moment starts at τ². In
 corrects its bias as if it were one round further.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import ClassVar
 

@@ -1,7 +1,5 @@
 """Compiles kernels in a background thread. Until one is ready, or if Numba is missing or fails, NumPy does its work."""
 
-from __future__ import annotations
-
 import atexit
 import importlib.util
 import logging

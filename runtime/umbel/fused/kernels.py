@@ -11,8 +11,6 @@ or too large, leaves that block unchanged, and returns the number of blocks proc
 operation to 64 bits; the many casts narrow them again, so that LLVM can vectorize the loops.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -4,8 +4,6 @@ Nothing is done if a kernel is not compiled, or if an array has another dtype or
 Int4 do whole blocks from the start, up to the first one with a value that is not finite or too large.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NamedTuple
 

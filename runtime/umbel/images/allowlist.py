@@ -3,8 +3,6 @@
 Only a file's path and size count, so the decision reads no data.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """Checks for which processor an image is built."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Chooses the image that a job's image is built on, and identifies it so that a change can be noticed."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from importlib import metadata, resources

@@ -1,7 +1,5 @@
 """Builds, runs and pushes images with docker, podman or buildah. Logins and certificates are the builder's own."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import secrets

@@ -1,7 +1,5 @@
 """Builds a job's image from its folder, tries it, pushes it, and writes its digest into the manifest."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Stores what one build leaves for the next. Each entry has a checksum, so a damaged entry reads as a missing one."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

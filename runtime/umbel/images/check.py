@@ -1,7 +1,5 @@
 """Tries a job's image as the server's pod would run it."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from typing import NamedTuple

@@ -6,8 +6,6 @@ layer, and two images differ only in their last layer. The full build's own imag
 the same files get the same digest from the builder's cache, whichever kind of build came first.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

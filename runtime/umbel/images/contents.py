@@ -3,8 +3,6 @@
 The last line on stdout is a `Contents`, as a JSON list.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import stat

@@ -1,7 +1,5 @@
 """Reads ignore files, and the sources that a Containerfile copies."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator, Sequence

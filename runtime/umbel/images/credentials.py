@@ -3,8 +3,6 @@
 A builder gets only those files. If a build option may give it others, `refuse_in_image` also searches the image.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Iterable, Iterator, Sequence

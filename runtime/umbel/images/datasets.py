@@ -1,7 +1,5 @@
 """Finds the files in a job's folder that its manifest or simulation.yaml names as datasets."""
 
-from __future__ import annotations
-
 import glob
 import os
 import re

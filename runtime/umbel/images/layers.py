@@ -7,8 +7,6 @@ The sizes and digests of a layer's files are cached under the layer's own digest
 has an unknown layer. The result of a search is never cached, because the folder's private files change.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import posixpath

@@ -1,7 +1,5 @@
 """Tells the user which files stay out of a job's image, and how to add them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path

@@ -3,8 +3,6 @@
 The notes are in the user's cache. In the job's folder they would become part of the next image.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """The packages that a manifest's settings need in the job's image, whatever its code imports."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path

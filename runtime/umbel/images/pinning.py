@@ -1,7 +1,5 @@
 """Sets ``spec.app.image`` in a manifest's text. Its comments and layout stay as they are."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import yaml

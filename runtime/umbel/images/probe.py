@@ -7,8 +7,6 @@ has no `initial`: then APP is `PROGRAM`, its client and its program, which are i
 With `STAGE` after APP, it also sorts the files into layers; see `staging`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import importlib.util
 import io

@@ -1,7 +1,5 @@
 """Writes the Containerfile of a job's folder, and tells what an existing one expects."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from importlib import resources

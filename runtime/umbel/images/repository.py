@@ -1,7 +1,5 @@
 """Names the repository of a job's image, and pushes the image there under a tag of its own."""
 
-from __future__ import annotations
-
 import re
 import secrets
 from datetime import UTC, datetime

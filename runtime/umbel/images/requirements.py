@@ -1,7 +1,5 @@
 """``python -m umbel.images.requirements FOLDER``: installs what a job needs, while its image is built."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -4,8 +4,6 @@ They are recognized by the marks that Umbel writes into them, and not by their n
 go in are examined, such as those in a folder that a line of the ignore file lets in.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

@@ -13,8 +13,6 @@ The first of these that applies to a file decides:
 A builder gets only a copy of the selected files, so the outcome is the same with every builder and Containerfile.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 from collections.abc import Iterator, Sequence

@@ -4,8 +4,6 @@ An option's value is stored only if the option is known to carry no secret. For 
 stored, so that the next submission can ask for the value.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

@@ -5,8 +5,6 @@ The Containerfile's stage `staging` has the job's folder in /app, and the weight
 content is the same, although this stage has run again.
 """
 
-from __future__ import annotations
-
 import filecmp
 import hashlib
 import os

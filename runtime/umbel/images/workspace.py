@@ -1,7 +1,5 @@
 """Gives a builder a temporary copy of the selected files, so that it never sees the job's folder."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """`umbel.Job`: a FederatedJob that is built in Python."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 

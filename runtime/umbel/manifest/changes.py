@@ -1,7 +1,5 @@
 """The fields of a job that may change while it runs, and those that may change when a server starts from its state."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """The only reader of YAML. It limits the size and depth of its input, and each error names the place and the remedy."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Finds the results of earlier steps that a step uses, and checks that they will exist when it runs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from umbel.manifest.errors import Fault, nearest, path_of, shown

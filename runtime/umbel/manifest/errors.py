@@ -1,7 +1,5 @@
 """Error messages for manifests. Each names the field, the fault and the remedy."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from difflib import get_close_matches

@@ -8,8 +8,6 @@ From the loosest binding to the tightest, the grammar has ``or``, ``and``, the c
 columns, numbers, levels in quotes, ``date('2020-01-31')``, calls of `FUNCTIONS`, and the `RESULTS` of earlier steps.
 """
 
-from __future__ import annotations
-
 import datetime
 import functools
 import re

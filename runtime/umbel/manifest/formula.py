@@ -4,8 +4,6 @@ A formula has R's notation, with a closed list of functions: ``y ~ a + b*c + log
 Filters and computed columns have a grammar of their own, in `umbel.manifest.expressions`, with the same tokens.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from dataclasses import dataclass

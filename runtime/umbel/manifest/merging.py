@@ -1,7 +1,5 @@
 """Merges a silo's own settings into those of the job."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

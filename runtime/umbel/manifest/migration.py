@@ -6,8 +6,6 @@ hub. Whoever loads such a job passes that record to `migrate`, before `resolve`.
 To change a default, add its old value to `CHANGES` under the release that changes it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import Any, NamedTuple

@@ -4,8 +4,6 @@ This module derives both from the manifest, so that the server, the silos and a 
 they have for any program and any training.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Translates the errors of pydantic into faults, with the words of the manifest and a remedy."""
 
-from __future__ import annotations
-
 import types
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Annotated, Any, Literal, Union, get_args, get_origin

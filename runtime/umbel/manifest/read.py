@@ -1,7 +1,5 @@
 """Reads a FederatedJob from a YAML file."""
 
-from __future__ import annotations
-
 import datetime
 import json
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Fills in the defaults that depend on other fields."""
 
-from __future__ import annotations
-
 import math
 
 from umbel.common.contracts.absence_timeout import patience_seconds

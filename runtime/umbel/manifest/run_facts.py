@@ -1,7 +1,5 @@
 """Converts the run.json of any earlier release to today's form, in memory, and refuses that of a newer release."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from importlib import metadata
 from pathlib import Path

@@ -4,8 +4,6 @@ kubectl and Helm read YAML with a library of Go, and send JSON. On that way `Y` 
 keys of every mapping are sorted. Local commands keep the values that they have always read, and warn of the difference.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import re

@@ -4,8 +4,6 @@ This file has their parameters, with defaults and bounds, their traits, and the 
 Their formulas are in `umbel.algorithms`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ too small for. With ``rulesApplyTo: Sum``, the server applies them to the sum ov
 that sum, so this needs secure aggregation and the consent of its site.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Protocol
 

@@ -3,8 +3,6 @@
 `strategies` gives each built-in strategy its traits, and `compatibility` has the settings that a trait rules out.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 
 

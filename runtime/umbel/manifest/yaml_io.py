@@ -3,8 +3,6 @@
 1e6 is a number, 10:30 is a string, and a key that is given twice is an error. `stored` finds the remaining differences.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

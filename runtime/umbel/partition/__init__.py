@@ -6,8 +6,6 @@ rows in every process and on every machine. The module imports nothing but NumPy
 
 # The docstring above is a part of the manual. To change this package, start with `partitioners`.
 
-from __future__ import annotations
-
 from umbel.partition.inputs import PartitionError
 from umbel.partition.partitioners import dirichlet, iid, natural_key, quantity_skew, shards
 from umbel.partition.parts import Partition

@@ -1,7 +1,5 @@
 """Checks the arguments of the partitioners, and numbers the labels."""
 
-from __future__ import annotations
-
 import math
 import operator
 from collections.abc import Sized

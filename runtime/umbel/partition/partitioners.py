@@ -4,8 +4,6 @@ Random numbers come from NumPy's RandomState, which gives the same ones in every
 `numpy.random.Generator` does not promise that, and clients with different versions would get overlapping parts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sized
 
 import numpy as np

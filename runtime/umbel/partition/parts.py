@@ -1,7 +1,5 @@
 """The result of every partitioner."""
 
-from __future__ import annotations
-
 import hashlib
 import operator
 from collections import deque

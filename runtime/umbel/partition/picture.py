@@ -3,8 +3,6 @@
 The SVG needs no style sheet, so that it can be a file, a cell of a notebook or a figure in a paper.
 """
 
-from __future__ import annotations
-
 import html
 import itertools
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """A second copy of every count in a device's state, so that restoring or deleting one file lowers none of them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from pathlib import Path

@@ -12,8 +12,6 @@ plain metric. The server's weighted mean of these is the pooled count, with or w
                 shares of the range. An example without a value adds to neither.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 

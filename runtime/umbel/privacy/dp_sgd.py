@@ -1,7 +1,5 @@
 """The limits that one call of `fit` has to keep under DP-SGD, and the metrics that `evaluate` may release."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 

@@ -4,8 +4,6 @@ The agent has a lasting Ed25519 key, whose fingerprint the other administrators 
 and the signature, together in hex. It holds for one job, its terms, one silo and one key of the client.
 """
 
-from __future__ import annotations
-
 import hashlib
 
 from cryptography.exceptions import InvalidSignature

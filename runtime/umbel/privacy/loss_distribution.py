@@ -9,8 +9,6 @@ No library does this here. `pld_accountant` compares two schedules at every ε, 
 one ε at a time. Google's dp-accounting (0.6) would hold every silo's image to attrs below 24. Tests check against both.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from typing import NamedTuple

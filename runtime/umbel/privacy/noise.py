@@ -3,8 +3,6 @@
 The server adds it in `umbel.aggregation.member_dp`, and a silo in `umbel.core.example_dp`.
 """
 
-from __future__ import annotations
-
 import math
 import zlib
 from collections.abc import Callable, Mapping

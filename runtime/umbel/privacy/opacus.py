@@ -8,8 +8,6 @@ That depends on the inside of Opacus, and user code can go around it. Therefore 
 accountant is checked too: without secret noise and a secret batch it fails the job.
 """
 
-from __future__ import annotations
-
 import logging
 import sys
 from collections.abc import Callable, Sequence

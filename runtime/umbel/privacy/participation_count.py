@@ -5,8 +5,6 @@ may lose its own state, so the guarantee rests on this count. A task is counted 
 Thus nothing uncounted is ever sent, and the count does not depend on the device's data.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import json

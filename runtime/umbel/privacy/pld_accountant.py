@@ -6,8 +6,6 @@ another sampling rate or more steps gets enough noise to have no higher δ than 
 then as private as if every attempt were the first.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Callable

@@ -4,8 +4,6 @@ They never come from ``spec.seed``, which the server and all silos know. A secre
 its CPU generator uses 32 bits of a seed, and these can be tried out.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 

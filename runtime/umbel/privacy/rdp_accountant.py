@@ -7,8 +7,6 @@ Gaussian noise with the multiplier z costs order / (2·z²). For example, ε = 1
 z = 4.53, or four releases with z = 9.06 each.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Keeps a silo's last noisy evaluation, so that a repeated task gets the same values and costs no budget."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict, dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Counts a silo's attempts against the job's privacy budget, on disk and before they begin."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

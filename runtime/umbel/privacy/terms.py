@@ -3,8 +3,6 @@
 The hub shows a job's `JobTerms`, and each administrator approves them. A `PrivacyFile` adds what one silo has decided.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import math

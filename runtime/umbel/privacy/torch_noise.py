@@ -4,8 +4,6 @@ It has the random bits and the transform of `umbel.privacy.randomness.normal`. B
 torch transforms them, on the tensor's device if that has float64. Nothing is kept from one call to the next.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

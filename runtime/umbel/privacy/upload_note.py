@@ -4,8 +4,6 @@ The server holds an update that arrives between two rounds, and answers once a l
 restarts meanwhile has a new name, so that round could invite it again. The noise covers only one update of each device.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Has the user's code answer questions in a process of its own, and logs each question."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import json

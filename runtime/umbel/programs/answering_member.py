@@ -1,7 +1,5 @@
 """The sessions of a silo that answers the questions of a program."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

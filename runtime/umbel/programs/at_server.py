@@ -1,7 +1,5 @@
 """``python -m umbel.programs.at_server``: the process in which a job's program runs. It gets sums, never one answer."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

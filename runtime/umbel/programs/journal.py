@@ -4,8 +4,6 @@ A sum is replayed only for the same question, bit for bit, at the same place. Fr
 asked again, which is always right, because an answer depends only on their data and on the payload.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Imports a job's program."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable
 from typing import cast

@@ -1,7 +1,5 @@
 """The sessions of a silo during its job's ``spec.prepare``, which end when the server offers the training."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Fetches the payload of a question, has it answered, and sends the answer."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable

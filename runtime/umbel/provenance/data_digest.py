@@ -3,8 +3,6 @@
 It does not depend on where the dataset is mounted, or on the times of its files. It never leaves the silo.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

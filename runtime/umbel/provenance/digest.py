@@ -4,8 +4,6 @@ The digest of a file differs between the hub and the silos, whose files have oth
 one covers only names, types, shapes and values, so it is the same everywhere.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """What only a job's server or simulation knows of how its models are made. It is kept beside the history."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Collection, Iterable, Mapping

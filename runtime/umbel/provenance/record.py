@@ -1,7 +1,5 @@
 """Builds the record of one model from its job's origin and history."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path

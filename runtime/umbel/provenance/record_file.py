@@ -1,7 +1,5 @@
 """Writes a record beside its model, and checks a model's file against its record."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

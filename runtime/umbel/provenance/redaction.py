@@ -1,7 +1,5 @@
 """Removes from a manifest what must not travel with a model: secrets, and the settings of single silos. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any

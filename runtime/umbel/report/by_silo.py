@@ -1,7 +1,5 @@
 """The results of test silos, and those of each silo by name, as a table for the report and the console."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Draws line charts and stacked bars as SVG. Colours are CSS classes, so that the page can be light or dark."""
 
-from __future__ import annotations
-
 import html
 import math
 from collections.abc import Callable, Iterator, Sequence

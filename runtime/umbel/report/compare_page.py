@@ -1,7 +1,5 @@
 """Makes the page of a comparison: a table, and charts of each metric against rounds and costs."""
 
-from __future__ import annotations
-
 import html
 import statistics
 from collections.abc import Iterator, Mapping, Sequence

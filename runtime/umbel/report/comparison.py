@@ -1,7 +1,5 @@
 """Compares variants of a job by their simulated runs: means over the seeds, and the cost of reaching a target."""
 
-from __future__ import annotations
-
 import math
 import statistics
 from collections import defaultdict

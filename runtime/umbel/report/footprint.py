@@ -6,8 +6,6 @@ pause. What a client did that sent no update is not known: it counts as computin
 declined. So the estimate is rather too high than too low.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Draws a forest plot: one row for each estimate, with its label, its interval on an axis, and two columns of text."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 

@@ -4,8 +4,6 @@ Each metric has its own unit, and so a panel with its own axis. In every panel z
 the right: the axis of a metric like the loss runs backwards.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 from umbel.aggregation.gains import Gain

@@ -1,7 +1,5 @@
 """The gains of ``spec.results.compareWith``, as sentences, as a table, and with the notes that a reader needs."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from typing import Any

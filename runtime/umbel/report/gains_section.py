@@ -1,7 +1,5 @@
 """The report's section about the gains of ``spec.results.compareWith``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 

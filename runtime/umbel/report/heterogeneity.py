@@ -1,7 +1,5 @@
 """Measures how much the silos' estimates differ, for analyses and for the results of test silos."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

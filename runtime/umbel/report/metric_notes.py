@@ -1,7 +1,5 @@
 """What a reader has to know about published metrics: how they were combined, and what they leave out."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Shows a model's record in the report."""
 
-from __future__ import annotations
-
 import html
 import json
 from collections.abc import Iterator

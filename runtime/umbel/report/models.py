@@ -1,7 +1,5 @@
 """The models that a report tells apart: the initial one, the one that ``spec.model.keep`` has kept, and the last."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from umbel.report.parts import section, table

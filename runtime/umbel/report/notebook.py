@@ -1,7 +1,5 @@
 """Turns a report into a fragment of HTML for a notebook's cell."""
 
-from __future__ import annotations
-
 import re
 import zlib
 

@@ -1,7 +1,5 @@
 """Makes the report of a run: one HTML page, which shows only released values, and the table of silos."""
 
-from __future__ import annotations
-
 import html
 import math
 from collections import Counter

@@ -1,7 +1,5 @@
 """The parts of which HTML reports consist. A page contains its styles and charts, and loads nothing else."""
 
-from __future__ import annotations
-
 import html
 import math
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """The report's section on metrics of the pooled data: ROC curve, calibration and confusion matrix."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from itertools import accumulate

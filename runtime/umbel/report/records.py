@@ -1,7 +1,5 @@
 """Reads the records of released rounds from ``history.jsonl`` and ``/status``."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections import Counter

@@ -1,7 +1,5 @@
 """Shows the means and deviations that a preparation has found, in which a silo's wrong unit stands out."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """The part of a report that says which of the listed silos took part, and which failed."""
 
-from __future__ import annotations
-
 import html
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """The SVG elements that figures share. Colors are CSS classes, so that a page can be light or dark."""
 
-from __future__ import annotations
-
 import html
 
 COLORS = 7

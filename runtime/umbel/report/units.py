@@ -1,7 +1,5 @@
 """Formats bytes, seconds, energy and masses with a suitable unit, and paths relative to the working directory."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping
 from pathlib import Path

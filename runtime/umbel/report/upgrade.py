@@ -1,7 +1,5 @@
 """Converts a round's record of any earlier release to today's form. The stored history stays as it is."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The share of the training phase that silos spent waiting for the slowest one, in a synchronous job."""
 
-from __future__ import annotations
-
 import html
 from collections.abc import Iterator, Sequence
 from importlib import metadata

@@ -3,8 +3,6 @@
 Only counts and durations are kept, and no names. `missed_rounds` has the streaks of the latest rounds.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

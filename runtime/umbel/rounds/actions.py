@@ -3,8 +3,6 @@
 Durations are in seconds and begin at the ``now`` of the call that returned the action.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Literal
 

@@ -10,8 +10,6 @@ In buffered mode, members that still train when a round is committed go on. The 
 in its cohort, with the tasks that an earlier attempt gave them. Their updates count there, with less weight.
 """
 
-from __future__ import annotations
-
 import bisect
 import math
 from collections import Counter

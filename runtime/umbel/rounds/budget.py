@@ -7,8 +7,6 @@ whether it had to work again, so it keeps the count, and declines once its budge
 decides for the devices of a pool and for virtual clients.
 """
 
-from __future__ import annotations
-
 from umbel.rounds.state import State
 
 

@@ -4,8 +4,6 @@ FedBuff keeps a constant number of members training, so in buffered mode a stand
 The standbys are selected when the round opens, because the exact sum needs a bound of all weights by then.
 """
 
-from __future__ import annotations
-
 import math
 import random
 

@@ -4,8 +4,6 @@ A growing loss has two thresholds. Suppose that it began at 2.0 and has fallen t
 has *risen*, which is only a warning. Above 0.4 + 10 × 0.4 = 4.4 it is *far*, and ten such in a row fail the job.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field

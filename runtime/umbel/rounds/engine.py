@@ -14,8 +14,6 @@ It promises that a job ends with a reason, and that a restart from its snapshot 
 as it can (`transitions`). The caller carries out the returned actions in their order.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The evaluation of one model version by the members that are available when it opens."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field

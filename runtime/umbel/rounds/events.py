@@ -4,8 +4,6 @@ The sender has checked that an event is well formed. What it means for the round
 not part of an event: it is the second argument of ``Engine.handle``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import field
 from typing import Literal

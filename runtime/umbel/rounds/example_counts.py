@@ -4,8 +4,6 @@ Each silo's number is kept only in memory. So a restarted server can compare onl
 count of the changed silos is a lower bound.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

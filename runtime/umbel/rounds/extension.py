@@ -9,8 +9,6 @@ because a message about more time has not reached it. Only the server knows when
 - A silo that has used up an extension gets tasks without one; see `Overruns`.
 """
 
-from __future__ import annotations
-
 import bisect
 import math
 from collections.abc import Collection, Iterable

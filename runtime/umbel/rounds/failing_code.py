@@ -7,8 +7,6 @@ A job that needs every silo also ends at the first update that is not finite or 
 in a row, or its only round, is committed without a silo whose code has failed. Absent silos are not counted here.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 
 from umbel.common.contracts import failure_codes, job_states

@@ -4,8 +4,6 @@ Members that wait for an answer get it here. Whether a round opens or closes as 
 `transitions`.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from umbel.common.contracts import failure_codes, job_states

@@ -15,8 +15,6 @@ not, because a second pooled value of the same model would reveal the metrics of
 A secure sum needs its silos connected at the same time, so such an evaluation is repeated instead of being held.
 """
 
-from __future__ import annotations
-
 from umbel.rounds import budget, extension, queued_silos
 from umbel.rounds.evaluation_attempt import EvaluationAttempt
 from umbel.rounds.state import State

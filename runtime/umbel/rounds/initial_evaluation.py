@@ -4,8 +4,6 @@ The comparison only warns. It has no part in ``model.keep``, ``stopWhen`` or div
 with and without it.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 

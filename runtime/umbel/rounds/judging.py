@@ -3,8 +3,6 @@
 A metric is compared only with earlier values over the same silos; see `umbel.rounds.silo_set`.
 """
 
-from __future__ import annotations
-
 import math
 from typing import NamedTuple
 

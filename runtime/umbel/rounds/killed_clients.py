@@ -4,8 +4,6 @@ A connected silo keeps its update for another attempt, but one that has paused o
 queue and train again. `umbel.rounds.members.queues` has the wait for a killed client that has to queue itself.
 """
 
-from __future__ import annotations
-
 from umbel.rounds import extension, queued_silos
 from umbel.rounds.attempt import Attempt
 from umbel.rounds.state import State

@@ -1,7 +1,5 @@
 """Counts the rounds that lacked a silo, and the evaluations that came too late. It holds counts, and no names."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from umbel.rounds.actions import RoundOutcomes

@@ -1,7 +1,5 @@
 """Measures how long rounds take, to tell when the job will end."""
 
-from __future__ import annotations
-
 import statistics
 from dataclasses import dataclass, field
 

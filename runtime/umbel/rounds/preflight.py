@@ -3,8 +3,6 @@
 The job ends only when the other preflights have ended too, so that its author learns of all failures at once.
 """
 
-from __future__ import annotations
-
 from umbel.common.contracts import job_states
 from umbel.rounds import actions as do
 from umbel.rounds import reasons

@@ -12,8 +12,6 @@ This applies to synchronous jobs in which every round asks every silo, without s
 `umbel.rounds.held_evaluations` has the rules for evaluations.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 from umbel.rounds import extension, preflight

@@ -1,7 +1,5 @@
 """The reasons that the round engine gives. Status, conditions and reports use the same words."""
 
-from __future__ import annotations
-
 from typing import Final
 
 # Why a job is Complete.

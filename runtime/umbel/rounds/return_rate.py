@@ -1,7 +1,5 @@
 """Estimates from earlier rounds which share of the invited members will send an update."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any

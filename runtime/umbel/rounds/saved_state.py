@@ -3,8 +3,6 @@
 No silo's name is in it. `SavedState.to_json` is the format on disk.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field

@@ -16,8 +16,6 @@ averaged. Their update names its round too, but only for the record: if all name
 round's metrics.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 from umbel.common.contracts import job_states

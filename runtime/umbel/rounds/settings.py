@@ -1,7 +1,5 @@
 """The settings that the round engine follows. Some of them may change while the job runs."""
 
-from __future__ import annotations
-
 from umbel.common.contracts.absence_timeout import patience_seconds
 from umbel.job import FederatedJob
 from umbel.manifest.changes import count_training_silos, presence

@@ -6,8 +6,6 @@ The best model is chosen among the evaluations over the reference set, which is 
 evaluated so far. So a silo that goes missing never costs the job its best model.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection
 from dataclasses import dataclass

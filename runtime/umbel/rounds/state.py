@@ -1,7 +1,5 @@
 """Everything that the round engine knows, and the messages that several of its rules send to members."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from enum import Enum
 from typing import Any

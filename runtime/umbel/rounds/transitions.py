@@ -6,8 +6,6 @@ a deadline or a cancellation that comes meanwhile takes effect right after that 
 released.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Iterator

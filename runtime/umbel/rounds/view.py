@@ -1,7 +1,5 @@
 """Describes the engine's state for status and progress. The description names no silo."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any

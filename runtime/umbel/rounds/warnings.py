@@ -3,8 +3,6 @@
 The console, the job status and the report all show these texts. The texts contain counts, and never name a silo.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ Each is shown once. The notices are read from the silos' state directories on th
 server.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path

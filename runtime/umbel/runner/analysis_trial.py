@@ -1,7 +1,5 @@
 """The trial of an analysis: runs its steps on one silo's table, by the job's own reader, questions and rules."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path

@@ -3,8 +3,6 @@
 The supervisor's loop gets a thread. Only the main thread receives Ctrl-C, so it is passed on from there.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import signal

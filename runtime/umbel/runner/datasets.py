@@ -1,7 +1,5 @@
 """Which file each silo reads in a run or a simulation. A path that the user has given is used or refused."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """``umbel run --silo``: one silo runs in the terminal, and the rounds wait while the user debugs it."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """The directory of a run: the paths of its files, and a lock against a second process."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import itertools

@@ -1,7 +1,5 @@
 """Lets ``umbel run --resume`` continue a run that has ended: with more rounds, or after a failure."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from collections.abc import Iterator

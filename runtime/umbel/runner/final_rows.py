@@ -1,7 +1,5 @@
 """The table of silos at the end of a local run: the server's rows, and what only the supervisor has seen."""
 
-from __future__ import annotations
-
 import contextlib
 import signal
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Issues the certificates of a run: for the server, the silos, and `umbel run` itself, which reads ``/status``."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -9,8 +9,6 @@ It promises that the run's directory holds the run's state and results. A run th
 from there, and a run that has ended leaves its model and its report there.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import shutil

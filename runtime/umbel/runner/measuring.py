@@ -4,8 +4,6 @@ CodeCarbon does it, which is an optional package. It reads the counters of proce
 what has none. It runs without network access.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import logging

@@ -1,7 +1,5 @@
 """Writes the records beside the models of a run or a simulation."""
 
-from __future__ import annotations
-
 import contextlib
 from dataclasses import replace
 from pathlib import Path

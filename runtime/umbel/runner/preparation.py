@@ -1,7 +1,5 @@
 """Runs the ``spec.prepare`` of a simulation or a trial in this process, with the encoding and sums of a real job."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path

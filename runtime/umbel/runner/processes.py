@@ -1,7 +1,5 @@
 """Starts the processes of a run: their command lines, environment and logs."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The result of a program in a run's directory, its report, and the cause of its failure."""
 
-from __future__ import annotations
-
 import html
 import json
 import traceback

@@ -1,7 +1,5 @@
 """Shows the progress of a run: as a table on a terminal, and otherwise with one line for each round."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Writes the report of a run from the files in its directory."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Decides whether and when a process that has ended is started again. The caller supplies the time."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

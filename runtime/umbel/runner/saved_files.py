@@ -1,7 +1,5 @@
 """Tells the author of a local run or a simulation where the job's code has saved its files."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from umbel.client.environment import workdir

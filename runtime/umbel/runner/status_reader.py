@@ -1,7 +1,5 @@
 """Reads the ``/status`` of a run's server, with the observer's certificate."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from pathlib import Path

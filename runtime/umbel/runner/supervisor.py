@@ -5,8 +5,6 @@ exit code and stored status. The supervisor itself ends a job in which too many 
 and one whose server hangs beyond the job's deadline.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

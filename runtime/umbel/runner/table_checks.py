@@ -3,8 +3,6 @@
 A step that a silo refuses has failed for good. So a stopped analysis must not go on while a table is unreadable.
 """
 
-from __future__ import annotations
-
 import codecs
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The settings for the silos' tables in a run on one machine, where options take the place of the site files."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any

@@ -4,8 +4,6 @@ A short trial is the first round, stopped after as many steps as a preflight. Th
 writes only into its own folders.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

@@ -1,7 +1,5 @@
 """The environment variables that every process of a local run must have from its start."""
 
-from __future__ import annotations
-
 import os
 
 from umbel.common.processes.hash_seed import with_hash_seed

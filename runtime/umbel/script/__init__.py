@@ -6,7 +6,7 @@ the global weights in place. Its optimizer, schedulers and variables persist acr
 
 # The docstring above is a part of the manual. To change this package, start with `run`.
 
-from __future__ import annotations
+from __future__ import annotations  # so that `inspect.signature` needs no name that is imported only for typing
 
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Sized

@@ -1,7 +1,5 @@
 """Recognizes a global model after the script has cast it to half precision, which changes its digest."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 import ml_dtypes

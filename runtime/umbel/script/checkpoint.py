@@ -5,8 +5,6 @@ values and the libraries' own states. They name no class of Umbel's, so that a l
 validations do, which are nested pickles that a resumed script can do without.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import pickle

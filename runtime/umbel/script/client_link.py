@@ -1,7 +1,5 @@
 """The script's end of the connection to its silo's client process. `messages` has what they exchange."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping

@@ -4,8 +4,6 @@
 the allocator overwrites freed memory, as it does in a server's pod.
 """
 
-from __future__ import annotations
-
 import pickle
 import select
 import socket

@@ -14,8 +14,6 @@ If the closing round makes a model that the script has validated before, and the
 sends that validation again. So the job's final model has its metrics and its gain.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import sys

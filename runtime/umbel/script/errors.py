@@ -1,7 +1,5 @@
 """The errors for a script that uses `umbel.script` wrongly."""
 
-from __future__ import annotations
-
 from umbel.sdk.api import Unsuitable
 
 TRAIN_FROZEN = (

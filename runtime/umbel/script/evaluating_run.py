@@ -4,8 +4,6 @@ The script is the same as in the other silos. For each model it goes through the
 script that validates every fifth epoch does so here too. `steps` yields no batch, and `exchange` sends nothing.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any

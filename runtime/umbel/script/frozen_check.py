@@ -4,8 +4,6 @@ They may be most of the model, so a round reads only a sample of each tensor. A 
 differs, and once more when the training ends.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 

@@ -7,8 +7,6 @@ torch has a hook for the steps of all optimizers. Schedulers and accountants hav
 is wrapped while the loop runs.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import importlib

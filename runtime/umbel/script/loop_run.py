@@ -12,8 +12,6 @@ For example, with one epoch in each round, and epoch 2 committed:
     killed while it validates epoch 2   skips epochs 0 and 1, enters epoch 2, restores in `exchange`, and validates
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import math

@@ -5,8 +5,6 @@ processes share. Other tensors, and those of a simulation, are sent one at a tim
 run the job's own code, as the same user.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path

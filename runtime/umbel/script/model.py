@@ -1,7 +1,5 @@
 """Compares a script's weights with the job's models, and loads these."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import ml_dtypes

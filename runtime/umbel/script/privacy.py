@@ -1,7 +1,5 @@
 """What a script's process is told at its start in a job with differential privacy."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from umbel.privacy.dp_sgd import DpSgd

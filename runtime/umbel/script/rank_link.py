@@ -5,8 +5,6 @@ they are in the same call. At a deadline they stop after the same step, since on
 gradients.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Iterable, Mapping

@@ -9,8 +9,6 @@ test tells it from a statistic of the data for certain, so the script has to see
 All is decided before the first update, so no round is committed with such a constant, and a restart loses nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

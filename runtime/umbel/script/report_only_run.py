@@ -3,8 +3,6 @@
 The script measures its own models before its silo joins the job, and then waits in `report` for the evaluation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Converts a script's metrics, and remembers what it has reported and what the job has published."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Mapping
 from typing import Any

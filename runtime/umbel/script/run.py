@@ -18,8 +18,6 @@ The client is the script's parent process, and gets the tasks from the server.
 from the script's own loop, `TrainerRun` from a trainer's callbacks, and `EvaluatingRun` in a test silo.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import traceback

@@ -5,8 +5,6 @@ In place of a tensor, a pickle has a reference, as its persistent ID. That is a 
 and the ``offset`` of the bytes in the file. For torch it also has the order of the ``axes``, and the device as ``on``.
 """
 
-from __future__ import annotations
-
 import io
 import pickle
 import sys

@@ -1,7 +1,5 @@
 """The weights of a script's torch module. Using this module imports torch."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Reads and sets the weights of a script's model in place, so that whatever refers to them goes on working."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from abc import ABC, abstractmethod

@@ -1,7 +1,5 @@
 """An adapter's part of ``ctx.state``. Like the rest of it, it counts once the server has committed the round."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from typing import Any

@@ -11,7 +11,7 @@ it received. Umbel computes the difference, checks it, and applies compression, 
 These names are released, and every client imports this module. So it stays compatible, and imports little.
 """
 
-from __future__ import annotations
+from __future__ import annotations  # so that `inspect.signature` needs no name that is imported only for typing
 
 from abc import ABC
 from collections.abc import Mapping, Sequence

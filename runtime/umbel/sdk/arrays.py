@@ -1,7 +1,5 @@
 """Converts the arrays that the user's code returns, of whatever library."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The loader that a training function gets for one epoch."""
 
-from __future__ import annotations
-
 import copyreg
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence

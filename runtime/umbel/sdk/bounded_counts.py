@@ -1,7 +1,5 @@
 """The value that an adapter returns for a metric that it has counted under differential privacy."""
 
-from __future__ import annotations
-
 from umbel.privacy import counts
 from umbel.sdk.metric_kinds.base import Floats
 from umbel.sdk.pooled import Pooled

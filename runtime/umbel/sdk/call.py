@@ -4,8 +4,6 @@ The user's code gets a `Context`. An adapter, or the client that stands for a sc
 rest in a `Call`, which `umbel.sdk.context.call_of` returns. `umbel.core.caller` makes one for each call.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol

@@ -1,7 +1,5 @@
 """What an adapter or a script has to say about one call of the user's code, beside the call's result."""
 
-from __future__ import annotations
-
 from umbel.sdk.reported_metrics import Remark
 
 

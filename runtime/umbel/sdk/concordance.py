@@ -4,8 +4,6 @@ An event is comparable with each row that has a later time, or is censored at th
 the event has the higher risk. Equal risks count half.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

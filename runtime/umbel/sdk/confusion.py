@@ -4,8 +4,6 @@ A scan has tens of millions of voxels. They are read in blocks, whatever their t
 counting needs no copy of the scan.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """What a call of the user's code can find out about its job, its round and its silo."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable, Iterator, Mapping
 from copy import copy, deepcopy

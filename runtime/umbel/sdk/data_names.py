@@ -7,8 +7,6 @@ The names travel to the user's code within the job's settings, under `KEY`. So t
 context, and they are among the terms that a silo approves. The result of ``spec.prepare`` travels with them.
 """
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence

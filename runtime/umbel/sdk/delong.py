@@ -1,7 +1,5 @@
 """Computes one silo's exact AUC, or the difference between two, with DeLong's variance."""
 
-from __future__ import annotations
-
 import numpy as np
 from numpy.typing import NDArray
 

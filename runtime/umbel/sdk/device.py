@@ -1,7 +1,5 @@
 """Chooses the device on which a process of the user's code trains."""
 
-from __future__ import annotations
-
 import ctypes
 import functools
 import os

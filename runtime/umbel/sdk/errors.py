@@ -1,7 +1,5 @@
 """The errors for a result of the user's code that cannot be sent."""
 
-from __future__ import annotations
-
 from umbel.common.contracts.failure_codes import UPDATE_NOT_FINITE
 from umbel.errors import UmbelError
 

@@ -3,8 +3,6 @@
 `umbel.Proximal` and the adapter for torch apply the additions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any

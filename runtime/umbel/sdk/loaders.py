@@ -1,7 +1,5 @@
 """What can be known about a loader of any library, and a loader with a given number of batches."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Iterable, Iterator, Mapping

@@ -5,8 +5,6 @@ the first may be scaled. So the source of the functions that read the loader is 
 loop. Any doubt, and missing source, count as such a way: the work is then taken as it is.
 """
 
-from __future__ import annotations
-
 import ast
 import linecache
 import os

@@ -4,8 +4,6 @@ These methods are optional, and only `umbel simulate` calls them. Each does for 
 without ``_many`` does for one. The first axis of every array is the client.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path

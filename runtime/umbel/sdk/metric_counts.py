@@ -3,8 +3,6 @@
 ``name`` is always the public function's name, with which each error begins.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Checks a silo's pooled metrics against what its job allows, before any of them is sent."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING

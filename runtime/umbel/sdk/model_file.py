@@ -1,7 +1,5 @@
 """Reads the result of a job for the `load` of each adapter, and checks that it fits the user's model."""
 
-from __future__ import annotations
-
 import json
 import os
 import warnings

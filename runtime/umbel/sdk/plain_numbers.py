@@ -4,8 +4,6 @@ The server averages a plain number over the silos. That gives the value on the p
 examples, and a number does not show whether it is one. So its name or the job has to say so.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING

@@ -4,8 +4,6 @@ A metric such as an AUC cannot be averaged over silos. So a silo sends *cells*: 
 as the entries of a confusion matrix. `umbel.sdk.metric_kinds` defines what the cells of each kind of metric mean.
 """
 
-from __future__ import annotations
-
 import copy
 import math
 from collections import Counter

@@ -4,8 +4,6 @@ FedProx (Li et al. 2020, arXiv 1812.06127) adds the gradient of (μ/2)·‖w −
 received model x: w ← w − lr·(∇F(w) + μ·(w − x)).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -3,8 +3,6 @@
 A program sees only the sums of the silos' answers. `question` has an example, and docs/analyze/programs.md the manual.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence

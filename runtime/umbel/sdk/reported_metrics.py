@@ -4,8 +4,6 @@ Only declared metrics are sent, as they were measured. The server clips them to 
 languages. An evaluation that would publish a wrong number, or lose a declared one, fails the job.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterator, Mapping
 from difflib import get_close_matches

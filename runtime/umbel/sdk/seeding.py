@@ -3,8 +3,6 @@
 The seed is the job's public one, which has 32 bits, or a silo's secret, which has 128.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import importlib.util

@@ -4,8 +4,6 @@ The server divides each update by the total weight of its gradients, which it de
 the strategy's parameters. With another optimizer, the job still trains, but silos with more steps get the wrong weight.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Hashable
 from typing import NamedTuple

@@ -5,8 +5,6 @@ deadline cut it. Its plan is sent only if it is certain: the user's code or its 
 no other way out than the end of its batches, as declared or as its source shows. All other work counts as it is.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any

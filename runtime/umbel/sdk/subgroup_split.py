@@ -1,7 +1,5 @@
 """Splits a silo's examples by the levels of each variable, for `umbel.metrics.by_subgroup`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from numbers import Real
 from typing import Any

@@ -3,8 +3,6 @@
 A site's ``localValues`` apply to the preparation and to `umbel.read_table`, but to no other reader.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from umbel.common.contracts.failure_codes import LOCAL_VALUES_BYPASSED

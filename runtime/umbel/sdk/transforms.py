@@ -4,8 +4,6 @@ Seeding the default generators does not reach them. Unseeded, they give another 
 repeat the first round's augmentation after a restart, and in every round of a simulation's numbered clients.
 """
 
-from __future__ import annotations
-
 import pickle
 import sys
 from collections.abc import Iterator

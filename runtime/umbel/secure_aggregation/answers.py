@@ -1,7 +1,5 @@
 """Secure aggregation of the answers to a question. It needs every silo, so no dropout is ever recovered."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Iterable
 

@@ -12,8 +12,6 @@ With decimal digits as limbs: 19 + 19 gives the limb sums (2, 18), which show th
 gives (3, 8). After carrying, both sums are (3, 8).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto

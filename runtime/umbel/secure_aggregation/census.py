@@ -21,8 +21,6 @@ A gain of spec.results.compareWith is counted like a plain mean. For a metric th
 is `TOO_LARGE_WORD` and the others are zero.
 """
 
-from __future__ import annotations
-
 import hashlib
 import secrets
 from collections.abc import Collection, Iterable, Sequence

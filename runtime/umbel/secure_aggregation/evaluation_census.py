@@ -4,8 +4,6 @@ For each metric, a silo adds 1 or 0 for whether it has the squares of its values
 split the metric by it, and then for each level whether it has values there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 A number is an integer multiple of 2^-1074, the smallest positive float64. That integer is cut into 42 limbs of 52 bits.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from fractions import Fraction
 

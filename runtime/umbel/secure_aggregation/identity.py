@@ -1,7 +1,5 @@
 """Signs with the key of a silo's certificate, and authenticates the silo's peers."""
 
-from __future__ import annotations
-
 import datetime
 from dataclasses import dataclass
 from typing import Any

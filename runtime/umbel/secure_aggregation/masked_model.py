@@ -1,7 +1,5 @@
 """The global model of a server that gets only masked updates."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from fractions import Fraction
 

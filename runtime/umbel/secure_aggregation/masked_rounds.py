@@ -4,8 +4,6 @@ The keys of a sum of updates are agreed on while the silos train. Metrics get a 
 only then does a silo know which ones it has.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
 

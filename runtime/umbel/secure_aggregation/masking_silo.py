@@ -10,8 +10,6 @@ tells the server only that it is out.
 A `pb.SumStep` is called a message here. "Steps" always means the optimizer steps of a training.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field

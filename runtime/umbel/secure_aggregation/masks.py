@@ -10,8 +10,6 @@ sends 3 + 50 + 62 = 15, and b sends 4 + 81 − 62 = 23. The server adds them, la
 38 − 50 − 81 = 7.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 import numpy as np

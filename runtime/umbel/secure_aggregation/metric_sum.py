@@ -1,7 +1,5 @@
 """Sums the silos' masked metrics. Each silo sends a vector of 64-bit words, in chunks inside SumStep messages."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable
 

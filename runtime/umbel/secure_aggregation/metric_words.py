@@ -12,8 +12,6 @@ leave most small federations without any. Instead the silos refuse to unmask a s
 and the server then begins a new sum with those that are left.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

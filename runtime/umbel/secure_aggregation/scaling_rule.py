@@ -4,8 +4,6 @@ Under secure aggregation each silo scales and rounds its own update. If the serv
 be wrong, and nobody would notice. So each side names its rule among the features of Hello or Welcome.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from umbel.common.contracts.protocol_features import SCALING_PREFIX

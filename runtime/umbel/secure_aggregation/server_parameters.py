@@ -6,8 +6,6 @@ derives from its terms whatever it can, and its journal pins the rest once a rou
 docs/security.md says what a modified server can still choose.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import math

@@ -8,8 +8,6 @@ Masks cancel exactly, so they change no bit of a sum. A simulation therefore add
 only the size of an upload and the precision of the sum from secure aggregation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Protocol
 

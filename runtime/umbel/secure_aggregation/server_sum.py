@@ -10,8 +10,6 @@ The first two steps end when every silo has answered, or after a timeout. `close
 soon as the threshold has answered.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Collection, Sequence
 from enum import Enum, auto

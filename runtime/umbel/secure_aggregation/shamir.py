@@ -4,8 +4,6 @@ The secret is the value at 0. For the secret 7 and a threshold of 2, the polynom
 get the shares 12 and 17. Their Lagrange coefficients are 2 and −1, and 2 × 12 − 17 = 7.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Sequence
 

@@ -10,8 +10,6 @@ They are the five rounds of Bonawitz et al.:
     reveal                        Unmasking
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Container, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Turns a silo's results into what may leave it under secure aggregation."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import partial

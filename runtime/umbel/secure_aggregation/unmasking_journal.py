@@ -8,8 +8,6 @@ A silo's update can also be unmasked without its help, after it has left. So it 
 each update before it uploads that, and keeps to them if a peer's journal says that the sum was unmasked.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import asdict, dataclass

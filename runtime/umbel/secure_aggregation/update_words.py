@@ -9,8 +9,6 @@ server only adds. The vector has, in this order:
 In a ``fine`` round the silos' weights are very unequal, and each trained value has a second word for more precision.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping

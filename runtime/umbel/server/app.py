@@ -8,8 +8,6 @@ It locks the state directory, raises the server epoch, and finds its model. Only
 error in the configuration is reported before any client can connect.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging

@@ -1,7 +1,5 @@
 """The server's side of the comparison of code: the digests of its own files, and the warning about other code."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from functools import cache
 

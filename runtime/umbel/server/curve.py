@@ -4,8 +4,6 @@ The rounds so far are divided into spans of equal length, and one round of each 
 spans double. Every point has the values of one real round; nothing is averaged.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any
 

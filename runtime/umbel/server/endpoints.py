@@ -4,8 +4,6 @@ On the admin port a caller is identified by the URI in its certificate. The oper
 read ``/status``. All others get status 403 without details.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Hosts the coordinator in a server: on the event loop, with a worker thread for arithmetic and for the disk."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

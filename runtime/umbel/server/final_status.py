@@ -1,7 +1,5 @@
 """Stores a server's last status for `umbel run`, whose last poll may be old if it was suspended."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """Limits that the server process sets for itself before it receives an update."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import resource

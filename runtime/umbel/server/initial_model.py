@@ -3,8 +3,6 @@
 The app is user code. It runs in a child process without data, so that it cannot reach the memory of the server.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import math

@@ -1,7 +1,5 @@
 """Runs the process that calls the app's `initial`, within time and memory limits, and reports why it failed."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import io

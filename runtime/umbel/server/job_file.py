@@ -1,7 +1,5 @@
 """Reads the server's manifest, with the defaults with which the job began."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from umbel.job import FederatedJob, load, resolve

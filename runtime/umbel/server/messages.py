@@ -1,7 +1,5 @@
 """Translates actions of the round engine into messages of the protocol."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Gets a job's results to ``spec.model.output.uri``: checks that destination early, and retries the upload."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence

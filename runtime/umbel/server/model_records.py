@@ -1,7 +1,5 @@
 """The server's role in model records: it stores the origin, and sends the records to the silos and the object store."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import tempfile

@@ -1,7 +1,5 @@
 """Turns the operator's requests into events of the round engine."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -1,7 +1,5 @@
 """Opens and closes a server's ports: the client ports, the admin port, and the plain HTTP port."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """What the job has released so far, as the state file keeps it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any

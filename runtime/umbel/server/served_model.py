@@ -9,8 +9,6 @@ If the job compresses the model, there are also frames of the compressed model. 
 all at the end of the job, get the uncompressed frames. With int4, the difference from the previous version is encoded.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import weakref

@@ -1,7 +1,5 @@
 """Lets a server use the memory beyond its need: for fused loops, more uploads at a time, and larger windows."""
 
-from __future__ import annotations
-
 from umbel.fused.compiler import compile_in_background
 from umbel.job import FederatedJob
 from umbel.sizing import machine

@@ -1,7 +1,5 @@
 """The state with which a server starts: that of the last checkpoint, or the initial model of a new job."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """The coordinator's `Storage` in a server: checkpoints on disk, the served model, and the publication of rounds."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

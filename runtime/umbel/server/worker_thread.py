@@ -1,7 +1,5 @@
 """The thread that does the slow work of the rounds: arithmetic on the model, and writing to disk."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Turns what simulated clients return into the events that a real server makes of their requests."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from umbel.client.reporting.explanations import refused, too_few_for_results

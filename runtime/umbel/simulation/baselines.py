@@ -6,8 +6,6 @@ training on all its data, as in the federation. The models are evaluated by the 
 A script may end before the last round. A silo's model then stays as it is, and its last validation goes on counting.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Trains many virtual clients in one call of the user's ``fit_many``, with their models as stacked arrays."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial

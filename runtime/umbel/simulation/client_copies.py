@@ -1,7 +1,5 @@
 """Copies the user's client for each virtual client, so that its attributes are its own."""
 
-from __future__ import annotations
-
 import copy
 import copyreg
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Keeps the states of virtual clients from round to round: in main memory, or in a file without a name."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Iterable, Iterator, Mapping, Sequence

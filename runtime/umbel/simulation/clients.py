@@ -4,8 +4,6 @@
 can. `workers` and `on_dask` spread the work over several processes, which use one of the first two.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from abc import ABC, abstractmethod

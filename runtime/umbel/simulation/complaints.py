@@ -1,7 +1,5 @@
 """A message about one client, with the fault by which it can be told from those about other clients."""
 
-from __future__ import annotations
-
 
 class Complaint(str):
     """The text ``CLIENT: FAULT``. Thousands of clients may have the same ``fault``, which is shown only once."""

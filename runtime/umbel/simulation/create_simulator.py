@@ -1,7 +1,5 @@
 """Creates the simulator of a job, with the initial model that a server would use."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What only a simulation adds to a round's record: metrics on a central test set, and their spread over clients."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence

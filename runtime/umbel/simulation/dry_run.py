@@ -5,8 +5,6 @@ out, it trains two rounds with one object, and the second round again with a new
 times; momentum or a counter does not.
 """
 
-from __future__ import annotations
-
 import tempfile
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The fields of simulation.yaml, with their ranges and descriptions."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Literal
 
 from pydantic import Field

@@ -7,8 +7,6 @@ A real silo counts its examples first, and often loads and splits its data then.
 same seeds, before it trains or evaluates.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -4,8 +4,6 @@ A client that still trains when a round closes goes on with the model that it ha
 its answer is about to be needed, together with that of others that have the same task.
 """
 
-from __future__ import annotations
-
 from bisect import insort
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass

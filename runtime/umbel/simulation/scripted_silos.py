@@ -4,8 +4,6 @@ In the baseline `local`, each script gets its own metrics back in place of the p
 one more script trains on all data, and those of the silos only validate its models, as in test silos.
 """
 
-from __future__ import annotations
-
 import contextlib
 import tempfile
 from collections.abc import Callable, Iterator, Mapping

@@ -4,8 +4,6 @@ They come from ``simulation.yaml`` beside the manifest. Options of the command t
 with the job.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import os
 import statistics

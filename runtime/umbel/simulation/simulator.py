@@ -9,8 +9,6 @@ settings and the seed decide when each client answers, and the answers are handl
 anything to send, the clock jumps to the next time at which the engine wants to be called.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 from collections import deque

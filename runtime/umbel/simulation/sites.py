@@ -4,8 +4,6 @@ A model that does well at home can fail elsewhere, and a mean over the silos hid
 for local and pooled training too, since only it has all models and all data in one place.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from umbel.aggregation.release import Floors, Releaser

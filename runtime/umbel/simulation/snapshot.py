@@ -8,8 +8,6 @@ The files hold data only, and no name of a class or an attribute. A key that is 
 Any other change needs a new `FORMAT`, and a reader for the old one. `tests/released/simulations` has samples.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ The column ``seconds`` says how long a training takes. The column ``mbit``, the 
 Other columns are ignored, and the simulation names those that hold numbers.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 import math

@@ -1,7 +1,5 @@
 """What the network does to models and updates in a simulation: it encodes them, and their bytes are counted."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any

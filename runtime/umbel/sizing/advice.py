@@ -1,7 +1,5 @@
 """Compares a job's needs with its manifest, or with the machine of its server, and names the settings to raise."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 

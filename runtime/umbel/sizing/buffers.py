@@ -1,7 +1,5 @@
 """How much memory the server sets aside for transfers. The server and the estimate of its needs share these rules."""
 
-from __future__ import annotations
-
 USUAL_BYTES = 64 * 1024 * 1024  # for incoming updates
 LARGE_BYTES = 64 * 1024 * 1024  # a model of this size is framed for each download, so that no copy of it is kept
 

@@ -1,7 +1,5 @@
 """`job_needs`: the memory, disk space and transfers of a training job."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Chooses the Numba kernels that save a job more time than they take to compile, for each server or client process."""
 
-from __future__ import annotations
-
 from umbel.fused.compiler import DTYPES, Kernel
 from umbel.manifest.strategies import STRATEGIES
 from umbel.sizing.need import MIB

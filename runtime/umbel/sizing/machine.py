@@ -3,8 +3,6 @@
 The memory and CPU limits come from /proc and from control groups (cgroups).
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import os

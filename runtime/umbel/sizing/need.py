@@ -1,7 +1,5 @@
 """An amount of memory or disk space, and the message for a setting that allows less."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 

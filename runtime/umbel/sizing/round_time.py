@@ -1,7 +1,5 @@
 """Estimates what a round takes beside its training: links, codecs, the server's arithmetic, and writes to disk."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import NamedTuple
 

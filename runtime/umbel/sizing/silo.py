@@ -4,8 +4,6 @@ A client knows only what the server's Welcome says, and does not import the mani
 layouts, and `umbel.sizing.job` calls it too.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 Numba comes first, then buffers for more uploads at a time, and last the flow-control windows.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 

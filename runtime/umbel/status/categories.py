@@ -1,7 +1,5 @@
 """The categories of a silo's reasons. Code decides by the category, so that a new reason needs no new branch."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 

@@ -5,8 +5,6 @@ are ignored, and unknown phases, reasons and codes are kept as they are. An inva
 out with a warning if the rest can do without it, since it must not hide the job's end.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Removes from JSON data the values that its validation has refused, so that the rest can be read."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from pydantic_core import ErrorDetails

@@ -4,8 +4,6 @@ To add a reason, add its row, report its constant, and run `make generate`. The 
 metrics and `umbel status` follow from the row. Reasons are stored in statuses and reports, so never rename one.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from umbel.common.contracts.failure_report import CODE, DATA, MEMORY, POLICY

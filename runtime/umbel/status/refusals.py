@@ -1,7 +1,5 @@
 """The codes in a job's ``status.refusal``, which say how the answers of its silos stop the job."""
 
-from __future__ import annotations
-
 from typing import Final
 
 DENIED: Final = "Denied"

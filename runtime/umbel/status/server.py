@@ -4,8 +4,6 @@ A field's key in JSON is its name in camel case. The hub and the commands of oth
 fields with a default, and do not rename or remove any. `umbel.status.decoder` reads the JSON.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, fields, is_dataclass

@@ -4,8 +4,6 @@ The server, the job's status, the console and the report share these rows, so th
 what a silo did in a particular round. Rows come from other processes and machines, so reading one trusts nothing.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass

@@ -4,8 +4,6 @@ The server lists their codes in ``endWarnings``, and appends their texts to the 
 warnings of a running job have their codes in ``warnings``; see `umbel.rounds.warnings`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

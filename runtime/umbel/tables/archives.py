@@ -1,7 +1,5 @@
 """Opens a text table that is compressed by gzip, or is the only file in a zip archive."""
 
-from __future__ import annotations
-
 import gzip
 import zipfile
 from pathlib import Path, PurePosixPath

@@ -4,8 +4,6 @@ The backslash has that meaning only within quotes. The `escapechar` of Python an
 where a value that ends with a backslash would swallow its delimiter.
 """
 
-from __future__ import annotations
-
 import io
 import re
 from typing import IO, Any

@@ -1,7 +1,5 @@
 """Separates the records below a header from empty rows, repeated headers, footnotes and totals."""
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections import deque

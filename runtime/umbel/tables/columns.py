@@ -1,7 +1,5 @@
 """The columns that an analysis declares, and the rule by which two names are the same."""
 
-from __future__ import annotations
-
 import unicodedata
 from collections.abc import Mapping
 from dataclasses import dataclass

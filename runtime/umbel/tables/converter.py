@@ -1,7 +1,5 @@
 """Turns the cells of one column into float64: NaN is missing, and a level is its index."""
 
-from __future__ import annotations
-
 import datetime
 import math
 from collections.abc import Callable, Sequence

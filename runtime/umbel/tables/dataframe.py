@@ -1,7 +1,5 @@
 """`umbel.read_table`: the reader of analyses, for clients and programs."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -5,8 +5,6 @@ month is never guessed: it comes from the site's setting `dateOrder`, or from a 
 order explains, like `25/04/2020`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import datetime
 import math

@@ -7,8 +7,6 @@ Codes like `250.01` and lists like `1,2` look like numbers too. So the columns t
 confirm or contradict the file's mark. They decide whether a cell is refused, but never what its value is.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import re

@@ -1,7 +1,5 @@
 """The faults of a table. The text may name a row and a value, and stays in the silo; the hub gets the reason."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Literal
 

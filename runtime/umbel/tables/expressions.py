@@ -5,8 +5,6 @@ with the logic of SQL and R: a comparison with a missing value is missing, but `
 0 if either side is. The expression has passed `umbel.manifest.checks.expressions`.
 """
 
-from __future__ import annotations
-
 import datetime
 import functools
 from collections.abc import Callable, Mapping, Sequence

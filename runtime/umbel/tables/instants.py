@@ -5,8 +5,6 @@ in UTC. The site's `timeZone` names its clock. Without it, such a column is refu
 the file is often just that of the database or of the export.
 """
 
-from __future__ import annotations
-
 import datetime
 import re
 import zoneinfo

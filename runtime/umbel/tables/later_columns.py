@@ -1,8 +1,6 @@
 """The columns that use the result of a step. They cannot be computed with the others, when the file is read, and are
 computed for each batch that needs them instead."""
 
-from __future__ import annotations
-
 import graphlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass

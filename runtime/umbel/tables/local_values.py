@@ -1,7 +1,5 @@
 """Applies a site's `localValues`, so that the job's declarations see the study's codes and units."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 

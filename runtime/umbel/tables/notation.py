@@ -1,7 +1,5 @@
 """Numbers as text. `1.500` is 1.5 or 1500: other numbers must prove the decimal mark."""
 
-from __future__ import annotations
-
 import math
 import re
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """What a silo's administrator is shown of a table: how it is read, what each column holds, and the first rows."""
 
-from __future__ import annotations
-
 import datetime
 import math
 from collections.abc import Iterable, Sequence

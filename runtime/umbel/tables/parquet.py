@@ -1,7 +1,5 @@
 """Streams a Parquet file, or a folder of Parquet parts as Spark, Dask and Arrow write it."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 from collections.abc import Iterator, Sequence

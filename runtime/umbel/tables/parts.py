@@ -1,7 +1,5 @@
 """Finds the files of a table that is a folder of parts, as Spark, Hive and the warehouses export it."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

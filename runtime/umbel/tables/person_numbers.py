@@ -1,7 +1,5 @@
 """Numbers the persons of a table, so that an analysis can count them without ever holding their identifiers."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

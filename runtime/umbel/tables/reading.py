@@ -1,7 +1,5 @@
 """Turns whatever goes wrong while a file is read into a `TableError` that names the file."""
 
-from __future__ import annotations
-
 import contextlib
 import zipfile
 import zlib

@@ -1,7 +1,5 @@
 """Reads SAS, Stata and SPSS files with pyreadstat. Values are read as codes, not as value labels."""
 
-from __future__ import annotations
-
 import codecs
 import datetime
 import functools

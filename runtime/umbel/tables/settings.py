@@ -1,7 +1,5 @@
 """What a site says about one table: how it is read, and what jobs may do with it."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import re

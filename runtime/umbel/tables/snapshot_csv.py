@@ -3,8 +3,6 @@
 The file is UTF-8, with commas, doubled quotes and decimal points. Every row below the header is a record.
 """
 
-from __future__ import annotations
-
 import contextlib
 import csv
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """What the readers of all formats have in common: they find the header, and yield the wanted cells in blocks."""
 
-from __future__ import annotations
-
 import difflib
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence

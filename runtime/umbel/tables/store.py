@@ -4,8 +4,6 @@ A large table goes to a temporary file without a name, which ends with the proce
 rows, so that the rounding of sums does not depend on the format of the file.
 """
 
-from __future__ import annotations
-
 import contextlib
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence

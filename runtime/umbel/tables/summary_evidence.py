@@ -4,8 +4,6 @@ A record can equal a median by chance. So each matching column gets a rough prob
 product must be below a limit. The limit is strictest for a row that looks like any other, in the middle of a table.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator, Sequence

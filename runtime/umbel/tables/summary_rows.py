@@ -6,8 +6,6 @@ little, but the medians of five columns in a row without an ID leave no doubt. F
 breaks a column's pattern, and rows that equal a running sum, as a table's first subtotal does.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """A silo's table as the declared columns, in batches of float64."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import graphlib

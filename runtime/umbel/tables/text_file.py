@@ -1,7 +1,5 @@
 """Reads CSV and TSV. pyarrow parses a chunk of plain rows; the module `csv` takes a chunk with anything unusual."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import csv

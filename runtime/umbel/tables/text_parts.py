@@ -1,7 +1,5 @@
 """Streams a folder of CSV or TSV parts, each by the reader of a single file."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Opens a table as text. The encoding is never guessed, since a wrong guess would change values without an error."""
 
-from __future__ import annotations
-
 import codecs
 import contextlib
 import io

@@ -1,7 +1,5 @@
 """Recognizes a row of totals or means by its numbers. A row that starts with `Total` is recognized in `body`."""
 
-from __future__ import annotations
-
 import bisect
 import math
 from collections import Counter

@@ -3,8 +3,6 @@
 For one column out of 2,000, the module `csv` takes four to five times as long, and pyarrow more than ten times.
 """
 
-from __future__ import annotations
-
 import bisect
 from collections.abc import Sequence
 from typing import Any

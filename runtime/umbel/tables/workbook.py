@@ -1,7 +1,5 @@
 """Reads the table in one sheet of a workbook."""
 
-from __future__ import annotations
-
 import copy
 import itertools
 import struct

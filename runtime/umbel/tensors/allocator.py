@@ -1,8 +1,6 @@
 """Settings of glibc's memory allocator, which have no effect on systems without glibc, and of Python's garbage
 collector."""
 
-from __future__ import annotations
-
 import ctypes
 import gc
 

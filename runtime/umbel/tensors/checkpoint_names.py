@@ -1,7 +1,5 @@
 """Compares the names in a checkpoint with those of a model, for what a comparison tensor by tensor would miss."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 

@@ -19,8 +19,6 @@ Tensors with fewer than 256 values stay exact. They are biases, norms and the co
 magnitudes differ widely and which have few bytes to save. Plain int8 remains for clients that know no other.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Any, NamedTuple

@@ -5,8 +5,6 @@ Tensors that are neighbors in both layouts form one segment. So a frame takes on
 many tensors there are.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Any

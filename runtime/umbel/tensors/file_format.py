@@ -1,7 +1,5 @@
 """The format of safetensors files. Unlike the library, this reads into views, and writes without a copy."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import struct

@@ -1,8 +1,6 @@
 """Compares frozen weights. Nobody trains them and they do not travel: every silo makes the same ones as the server,
 which is checked by digests."""
 
-from __future__ import annotations
-
 import glob
 import json
 from collections.abc import Collection, Iterable, Mapping, Sequence

@@ -8,8 +8,6 @@ example, if a group's largest magnitude is 3.5, its scale is 3.5 / 7 = 0.5. Then
 Levels are stored plus 8, so their byte is 0x7A.
 """
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

@@ -5,8 +5,6 @@ first, then by dtype, then parameters before buffers. So every tensor is aligned
 form one contiguous `Region`. Arithmetic runs over regions, so its speed does not depend on the number of tensors.
 """
 
-from __future__ import annotations
-
 import fnmatch
 import math
 import re

@@ -7,8 +7,6 @@ the model is the residual: it is in the checkpoint, and enters the next differen
 Buffers, integers and regions too small to encode are sent as their new values.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

@@ -4,8 +4,6 @@ The protocol, the checkpoints and the agents of all releases expect a model, so 
 around. User code never sees it, and no command hands it out as a result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 

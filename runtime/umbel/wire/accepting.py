@@ -5,8 +5,6 @@ accepts all of them at once. If thousands of devices connect, each handshake the
 most fail because their time is over.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

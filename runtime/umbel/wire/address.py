@@ -1,7 +1,5 @@
 """Reads and writes addresses to listen at or to connect to: a host (a name, IPv4 or IPv6) and a port."""
 
-from __future__ import annotations
-
 from urllib.parse import urlsplit
 
 from umbel.errors import UmbelError

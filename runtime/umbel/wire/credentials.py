@@ -1,7 +1,5 @@
 """The files with which a process proves its identity."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 

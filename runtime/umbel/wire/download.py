@@ -1,7 +1,5 @@
 """Puts the frames of a model together in the caller's buffer and checks them."""
 
-from __future__ import annotations
-
 import numpy as np
 import xxhash
 from numpy.typing import NDArray

@@ -1,7 +1,5 @@
 """Reads the metrics in an evaluation's report."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import Iterable

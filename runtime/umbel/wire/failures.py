@@ -1,7 +1,5 @@
 """The protocol's `Failure`, to and from Umbel's own."""
 
-from __future__ import annotations
-
 from umbel.common.contracts.failure_report import Failure
 from umbel.wire import umbel_pb2 as pb
 

@@ -5,8 +5,6 @@ Header and commit go through protobuf. Data frames are encoded and decoded by ha
 byte once more on each side.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Finds out which member of a job a caller is, from its certificate."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 SPIFFE = "spiffe://"

@@ -1,7 +1,5 @@
 """Makes the kernel notice that the other end of a TCP connection is gone."""
 
-from __future__ import annotations
-
 import socket
 
 

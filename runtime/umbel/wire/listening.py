@@ -1,7 +1,5 @@
 """Opens listening sockets for IPv4 and IPv6, and closes them without losing a connection."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 

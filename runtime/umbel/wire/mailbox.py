@@ -1,8 +1,6 @@
 """A queue of messages with one reader. It is small while it is empty, since a server has two for each of its devices:
 one `asyncio.Queue` would take 3 KiB."""
 
-from __future__ import annotations
-
 import asyncio
 
 

@@ -5,8 +5,6 @@ clients expect, whatever address they connect to. Certificates are not revoked b
 P-256: handshakes are cheap, and with the cipher suites that Umbel leaves enabled, TLS 1.2 is impossible.
 """
 
-from __future__ import annotations
-
 import datetime
 from collections.abc import Sequence
 from dataclasses import dataclass

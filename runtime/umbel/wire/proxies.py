@@ -7,8 +7,6 @@ A password stays in the proxy's URL. gRPC and aiohttp send it, in `grpc.connecti
 operator's `tunnel.dial`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """Parses control messages of peers that may send anything."""
 
-from __future__ import annotations
-
 from google.protobuf.message import DecodeError, Message
 
 

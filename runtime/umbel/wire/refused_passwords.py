@@ -4,8 +4,6 @@ Many proxies check an account of the organization's directory, which is locked a
 entrance, the agent also shares these refusals among the silo's processes.
 """
 
-from __future__ import annotations
-
 import time
 from urllib.parse import urlsplit
 

@@ -1,7 +1,5 @@
 """Finds the transport for a URL by its scheme, among the installed entry points. Any package can add one."""
 
-from __future__ import annotations
-
 from importlib import metadata
 from typing import cast
 from urllib.parse import urlsplit

@@ -1,8 +1,6 @@
 """Makes the TLS contexts of HTTP servers and their clients: TLS 1.3 only, with certificates on both sides. A server
 reads its files again when they change."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

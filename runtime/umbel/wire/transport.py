@@ -16,8 +16,6 @@ To add a transport, implement `Transport` and register it in the entry-point gro
 as its name. Nothing else has to change.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Protocol

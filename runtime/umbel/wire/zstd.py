@@ -4,8 +4,6 @@ A compressed update is one zstd frame. Its length depends on its values, but the
 layout. So the server knows how much may come out before it inflates a byte.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterable, Iterator
 from typing import IO, cast

@@ -1,7 +1,5 @@
 """A client without data, whose model shows which job has trained how many rounds."""
 
-from __future__ import annotations
-
 import threading
 import time
 

@@ -1,7 +1,5 @@
 """A client whose model is the mean of a column in PostgreSQL."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

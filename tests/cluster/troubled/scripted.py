@@ -1,7 +1,5 @@
 """Training code that does what scripts do in their own process: worker processes, signals, an event loop, an exit."""
 
-from __future__ import annotations
-
 import asyncio
 import getpass
 import logging

@@ -1,7 +1,5 @@
 """A client without data of its own that misbehaves in the silo which the job's configuration names."""
 
-from __future__ import annotations
-
 import os
 import threading
 import time

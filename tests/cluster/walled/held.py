@@ -1,7 +1,5 @@
 """A linear regression on rows that follow from the silo's name. A test can hold it in the middle of a round."""
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

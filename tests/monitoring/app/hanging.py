@@ -1,7 +1,5 @@
 """A user's strategy that hangs."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """A client that really learns: softmax regression on ten overlapping clouds of points, other ones in each silo."""
 
-from __future__ import annotations
-
 import time
 import zlib
 

@@ -8,8 +8,6 @@ the file is gone; ``raise``; ``die``, `umbel client` killed in the middle; ``cra
 ``plant``, an update that is `PATTERN` throughout (of a model of zeros).
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import time

@@ -1,7 +1,5 @@
 """A client with a breakpoint that was left in its training."""
 
-from __future__ import annotations
-
 import numpy as np
 
 import umbel

@@ -1,7 +1,5 @@
 """A client whose numbers are those of real evaluation code: large, undefined, in percent, under another name."""
 
-from __future__ import annotations
-
 import numpy as np
 
 import umbel

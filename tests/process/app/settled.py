@@ -1,7 +1,5 @@
 """A client that takes its settings apart, as code often does to pass them on. It records the settings it received."""
 
-from __future__ import annotations
-
 import json
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Runs rounds with small updates through the real checks and sums."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any

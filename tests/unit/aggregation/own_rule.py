@@ -1,7 +1,5 @@
 """Strategies as a user may write them: a correct one, and some with faults."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import ClassVar
 

@@ -3,8 +3,6 @@
 Each takes the start x, the rounds (lists of `Sent` whose tensor is ``w``) and the parameters, and gives the model.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """The sum is exact and the same in any order. Its memory is reused and keeps nothing of an update."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 from typing import Any, NamedTuple
 

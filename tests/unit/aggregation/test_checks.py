@@ -1,7 +1,5 @@
 """The checks reject NaN, infinity and components beyond their bound, and nothing else."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The creation of strategies by name, and the error messages."""
 
-from __future__ import annotations
-
 import pytest
 from unit.aggregation.own_rule import Scaled
 

@@ -1,7 +1,5 @@
 """Strategies reach the results that theory predicts, in cases that can be computed by hand."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from numpy.typing import NDArray

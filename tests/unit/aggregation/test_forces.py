@@ -1,7 +1,5 @@
 """Settings that a strategy forces: the manifest and the classes agree, and other values are errors."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import ClassVar

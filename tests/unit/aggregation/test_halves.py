@@ -1,7 +1,5 @@
 """Models of 16-bit floats: their updates are half as large, and the sum is as exact as for float32."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """The next model is the old one plus what the strategy returns."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

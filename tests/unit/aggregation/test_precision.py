@@ -1,7 +1,5 @@
 """The error of the sum stays small even if a member declares very many examples and does not return."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from unit.aggregation.cohort import Arrays, Sent, Server

@@ -1,7 +1,5 @@
 """Every strategy gives the result of its reference, in any order of updates and across a restart."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """Only declared metrics are released: clipped, above the floors, and once for each phase and model version."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

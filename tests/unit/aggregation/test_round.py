@@ -1,7 +1,5 @@
 """Whole rounds: with refused updates, with tensors of every type, and with models of many tensors."""
 
-from __future__ import annotations
-
 import contextlib
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Many small updates at once give the same bytes as one after the other."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """The mean of buffers, against exact fractions."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 
 import numpy as np

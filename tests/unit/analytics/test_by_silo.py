@@ -1,7 +1,5 @@
 """Each silo's estimates equal those of statsmodels and lifelines on its rows, and obey the thresholds there."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from xml.etree import ElementTree
 

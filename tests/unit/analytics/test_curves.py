@@ -1,7 +1,5 @@
 """Survival curves and their medians, against lifelines on the exact times of the pooled rows."""
 
-from __future__ import annotations
-
 import math
 from typing import NamedTuple
 

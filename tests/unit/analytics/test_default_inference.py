@@ -1,7 +1,5 @@
 """A model that sets no option gets the right standard errors and intervals, or is refused."""
 
-from __future__ import annotations
-
 import numpy as np
 import pandas as pd
 import pytest

@@ -1,7 +1,5 @@
 """Derived columns and filters, against pandas, statsmodels and lifelines."""
 
-from __future__ import annotations
-
 import numpy as np
 import pandas as pd
 import pytest

@@ -1,7 +1,5 @@
 """No small count follows from what one step publishes. The reader is an integer program over all possible tables."""
 
-from __future__ import annotations
-
 import itertools
 import math
 

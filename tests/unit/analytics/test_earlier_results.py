@@ -1,7 +1,5 @@
 """Steps that use the results of earlier ones, against pandas, statsmodels and lifelines."""
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """An exact survival step gives no small count, and still equals lifelines."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

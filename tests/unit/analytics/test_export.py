@@ -1,7 +1,5 @@
 """The tables and figures of an analysis as files."""
 
-from __future__ import annotations
-
 import csv
 from xml.etree import ElementTree
 

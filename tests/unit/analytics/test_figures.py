@@ -1,7 +1,5 @@
 """Figures can be read at print size, and their captions explain what is drawn."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from xml.etree import ElementTree
 

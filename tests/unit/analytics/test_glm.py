@@ -1,7 +1,5 @@
 """The step `glm`, against statsmodels on the pooled rows."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

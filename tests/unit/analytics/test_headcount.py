@@ -1,7 +1,5 @@
 """A `Headcount` gives the rows and persons that pandas counts, in a small array and in a large one."""
 
-from __future__ import annotations
-
 import numpy as np
 import pandas as pd
 import pytest

@@ -1,7 +1,5 @@
 """What a paper reports besides coefficients, against statsmodels, lifelines and scipy, and when it is suppressed."""
 
-from __future__ import annotations
-
 import itertools
 import re
 

@@ -1,7 +1,5 @@
 """A silo that never recorded a variable sits out the steps that use it, and only those."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pandas as pd

@@ -5,8 +5,6 @@ lifelines, or from R's packages survival 3.8 (`coxph` with a stratum for each ho
 (`vcovCL`, HC1), and from its `glm`, `chisq.test` and `oneway.test`.
 """
 
-from __future__ import annotations
-
 import csv
 import math
 import re

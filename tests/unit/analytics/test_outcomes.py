@@ -1,7 +1,5 @@
 """Each step has its own outcome, and a silo with too few rows sits a step out."""
 
-from __future__ import annotations
-
 import pytest
 import statsmodels.formula.api as smf
 from analyses import PENGUINS, analyse, contexts, penguins

@@ -1,7 +1,5 @@
 """If a site names the column that identifies a person, thresholds count persons, and errors are clustered."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

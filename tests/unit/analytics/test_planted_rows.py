@@ -5,8 +5,6 @@ weights, and the reader looks for a combination of them that has only the plante
 one.
 """
 
-from __future__ import annotations
-
 import numpy as np
 import pandas as pd
 import patsy

@@ -1,7 +1,5 @@
 """The console's tables, the DataFrames and the report of an analysis."""
 
-from __future__ import annotations
-
 import itertools
 import math
 import re

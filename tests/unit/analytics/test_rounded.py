@@ -1,7 +1,5 @@
 """What rounded results hide, and that the difference of two of them does not give a patient away."""
 
-from __future__ import annotations
-
 import re
 
 import numpy as np

@@ -4,8 +4,6 @@ The simulated trials randomize each patient by a coin, or have equal arms. Their
 the textbook, and go through the rounding without any silos. ``pytest -s`` prints the rates.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 The expected values are those of pandas, statsmodels and lifelines on the pooled rows.
 """
 
-from __future__ import annotations
-
 import json
 
 import numpy as np

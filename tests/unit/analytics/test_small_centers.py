@@ -1,7 +1,5 @@
 """The smallest center is a setting of its own, and the other thresholds can apply to the sum."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import numpy as np

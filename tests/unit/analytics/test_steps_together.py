@@ -1,7 +1,5 @@
 """A failed question costs no finished step, and R² follows statsmodels."""
 
-from __future__ import annotations
-
 import pytest
 import statsmodels.formula.api as smf
 from analyses import COHORT, analyse, cohort, contexts

@@ -1,7 +1,5 @@
 """Whether a small count follows from what is published, by linear programming."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from scipy.optimize import linprog

@@ -1,7 +1,5 @@
 """The step `survival`, against lifelines on the pooled rows."""
 
-from __future__ import annotations
-
 import numpy as np
 import pandas as pd
 import pytest

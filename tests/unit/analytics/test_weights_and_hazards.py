@@ -1,7 +1,5 @@
 """A propensity study shows its balance and its curves, and a Cox model tests its assumption."""
 
-from __future__ import annotations
-
 import numpy as np
 import pandas as pd
 import pytest

@@ -1,7 +1,5 @@
 """Addresses and folders that cannot be used are refused before anything starts, in one line."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """`umbel run` prints each piece of advice once, and names the silo that first reported it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

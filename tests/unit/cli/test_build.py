@@ -1,7 +1,5 @@
 """`umbel build` without a real builder. tests/images and tests/cluster/test_release.py have one, and a registry."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import io

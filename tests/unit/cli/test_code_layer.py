@@ -1,7 +1,5 @@
 """When `umbel build` rebuilds only the code's layer. The builder is simulated; tests/images has the real ones."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import io

@@ -1,7 +1,5 @@
 """`umbel compare`, called as on the command line, with a client whose metrics can be computed by hand."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The numbers of a comparison: means and ratios, curves over several seeds, and names that tell jobs apart."""
 
-from __future__ import annotations
-
 import math
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A run in which one silo is debugged: rounds that wait for it, from a manifest that a server takes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from umbel.job import load, parse, resolve

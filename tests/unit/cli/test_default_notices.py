@@ -1,7 +1,5 @@
 """A default that needs tuning gets one notice before round 1, wherever a job runs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The dry run's text: a manifest with its defaults marked, and honest numbers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Energy and CO2e: worked out by hand, from assumptions that are checked before a run begins."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

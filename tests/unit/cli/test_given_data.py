@@ -1,7 +1,5 @@
 """A path that the user gives is read or refused, and the console, the report and a notebook show the result."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The command lists of ``umbel --help`` and of every group's help."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Which files of a job's folder go into its image, and what the build says about the others."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The command group: what it lists, what it imports, and how it reports errors."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The energy of a run, measured by CodeCarbon."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

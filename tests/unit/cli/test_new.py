@@ -1,7 +1,5 @@
 """`umbel new` takes the names that a job may have, and writes what its guides show."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A dry run compares delta with the number of examples that a silo has."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

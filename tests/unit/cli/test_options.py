@@ -1,7 +1,5 @@
 """What a user has learned from one command holds for the others."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

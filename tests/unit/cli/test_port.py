@@ -1,7 +1,5 @@
 """A port stays reserved for a server across its restarts."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

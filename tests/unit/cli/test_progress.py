@@ -1,7 +1,5 @@
 """What is shown while a job runs."""
 
-from __future__ import annotations
-
 import io
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What is read back from a server's history."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A resumed run keeps its remote silos' bundles only while the code and the terms are those that they have seen."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """The report: one page, nothing loaded, every released number in it, no silo."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from html.parser import HTMLParser

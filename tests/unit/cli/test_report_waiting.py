@@ -1,7 +1,5 @@
 """The report's share of the training phase that silos spent waiting for the slowest one."""
 
-from __future__ import annotations
-
 import re
 from email.message import Message
 from pathlib import Path

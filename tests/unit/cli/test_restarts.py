@@ -1,7 +1,5 @@
 """When a dead process is started again, and when a run gives up."""
 
-from __future__ import annotations
-
 import pytest
 
 from umbel.runner.restarts import GaveUp, RestartLater, Restarts, WorkDone, describe, shortfall

@@ -1,7 +1,5 @@
 """`umbel run` and `umbel report` up to where processes start: each fault is one line, before anything is made."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

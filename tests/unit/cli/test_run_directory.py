@@ -1,7 +1,5 @@
 """A run's directory is created once, can be reopened, and is locked by one process at a time."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A stopped analysis goes on only if its tables can be read as before, since a refused step is never repeated."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """Sorting a job's files into image layers keeps every file at its path."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from umbel.images import staging

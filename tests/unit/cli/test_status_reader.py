@@ -1,7 +1,5 @@
 """Reading /status: over mutual TLS 1.3, from the server of this run and nobody else."""
 
-from __future__ import annotations
-
 import json
 import ssl
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """What `umbel submit` decides before it calls a hub. The hub and the builder are mocks, which only note their calls."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """The supervisor over stand-in processes: which are started, which are restarted, and how a run ends."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """Estimates of a round's transfer times over a silo's link."""
 
-from __future__ import annotations
-
 import click
 import pytest
 

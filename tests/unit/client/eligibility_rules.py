@@ -1,7 +1,5 @@
 """Eligibility rules that a test controls, and a client that works until they stop it."""
 
-from __future__ import annotations
-
 import threading
 
 import numpy as np

@@ -1,7 +1,5 @@
 """A fake server that runs one job after another at one address, and a client for its model."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from umbel.wire import umbel_pb2 as pb

@@ -1,7 +1,5 @@
 """A server in memory for tests of the client. The test plays the server's part and reads what the client sends."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

@@ -1,7 +1,5 @@
 """A client that a test holds at a step of its work, and lets go on."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Polls a condition in a test of a device."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """The public names of the SDK, and what importing them imports."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

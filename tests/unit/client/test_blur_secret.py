@@ -1,7 +1,5 @@
 """A restarted client blurs its gains by the same factors. Otherwise a server could average the blur away."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """A silo's copy of the job's code against the server's."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A remark with a code fails the job, unless the failure would reveal something under differential privacy."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

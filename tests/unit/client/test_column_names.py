@@ -1,7 +1,5 @@
 """A silo names its model's columns only to a server that asks, and only by their ranks beside masks or noise."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 

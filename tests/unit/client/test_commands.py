@@ -1,7 +1,5 @@
 """`umbel new` and `umbel client` at the command line."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A client compresses an int8 update if its server takes that, and if it saves bytes."""
 
-from __future__ import annotations
-
 import asyncio
 
 import numpy as np

@@ -1,7 +1,5 @@
 """`ctx.device`: the right GPU for each rank, without importing torch. A mock stands for NVIDIA's driver."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """A device spends no more privacy budgets than --jobs approves. The client is real, and the server is a fake."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math

@@ -1,7 +1,5 @@
 """A pool's device is connected only while it is eligible, has data, and holds a valid certificate."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """Sessions of a silo that may not be eligible: tasks are declined before they begin, or ended during the work."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import threading

@@ -1,8 +1,6 @@
 """The report that a client leaves for its agent, and clients that stop because the site has started them again
 elsewhere."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

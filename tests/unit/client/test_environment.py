@@ -1,7 +1,5 @@
 """A client's own working directory, its secret variables, and a GPU that is not there."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The examples: what federating a script takes, what silos have, and that each manifest and client load."""
 
-from __future__ import annotations
-
 import importlib.util
 import shlex
 import tomllib

@@ -1,7 +1,5 @@
 """What a client tells about a failure of the user's code, with real processes for that code."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What a client pays for a repeated task, and what a restarted device declines."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

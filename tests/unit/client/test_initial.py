@@ -1,7 +1,5 @@
 """The process that makes the initial model, and the import of the client that a job names."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The count of a device's jobs survives restarts, full disks and damage, and finished jobs leave only their model."""
 
-from __future__ import annotations
-
 import errno
 import math
 import shutil

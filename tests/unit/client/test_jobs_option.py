@@ -1,7 +1,5 @@
 """`umbel client --jobs` rejects what it cannot do before it connects."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest import mock
 

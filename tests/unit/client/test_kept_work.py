@@ -1,7 +1,5 @@
 """Work outlives its task: what is reused and what never is, against a server in memory."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import threading

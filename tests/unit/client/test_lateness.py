@@ -1,7 +1,5 @@
 """A client counts the deadlines that it has missed in a row, where its agent can read them."""
 
-from __future__ import annotations
-
 import logging
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A member that is told to end first sends the result of its current task, if a server is there."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

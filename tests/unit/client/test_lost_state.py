@@ -1,7 +1,5 @@
 """A silo that has lost its state fails the job only if the server's sums still include that state."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

@@ -1,7 +1,5 @@
 """A call that hangs, a full disk, and an algorithm that the silo has not allowed."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from pathlib import Path

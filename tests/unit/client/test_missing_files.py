@@ -1,7 +1,5 @@
 """Code that opens a file which the build has left out is told the line to add."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 from collections.abc import Callable

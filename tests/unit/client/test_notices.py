@@ -1,7 +1,5 @@
 """The short notices that a silo leaves for the console of `umbel run`, with the place in the user's code."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Workers that outlive the user's process are ended, and this process then stops inheriting orphans."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """Which baselines a silo sends. Each call is a new start of its client."""
 
-from __future__ import annotations
-
 from concurrent.futures import Future
 from pathlib import Path
 from typing import Any

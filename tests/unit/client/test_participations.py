@@ -1,7 +1,5 @@
 """A device keeps maxParticipations by itself, whatever tasks a server gives it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -1,7 +1,5 @@
 """When a client with policy.pauseAfterSeconds asks for a pause, and when it stays."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """What passes a silo's preflight, and what it tries under differential privacy. The server is a fake."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

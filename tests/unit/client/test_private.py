@@ -1,7 +1,5 @@
 """Private parameters are never sent, survive restarts, and are the same at the start of every attempt of a round."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """Private parameters of any type and order stay as they are, on disk and on their way to other ranks."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """What `umbel join` prints of a job, against a server in memory."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from pathlib import Path

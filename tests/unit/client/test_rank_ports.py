@@ -1,7 +1,5 @@
 """Rank 0 announces one port, whichever of its addresses the other ranks dial."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from typing import Any

@@ -1,7 +1,5 @@
 """Several ranks as one client, in one process, with real channels. Threads run the user's code."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

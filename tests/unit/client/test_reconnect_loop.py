@@ -1,7 +1,5 @@
 """A session from Hello to Stored, against a server in memory."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

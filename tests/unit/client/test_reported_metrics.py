@@ -1,7 +1,5 @@
 """The metrics that the user's code returns: a number counts in any wrapping, and other values are reported."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A device that was sent away stays away, also if it is started again."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The copy of a script's saved files leaves room on the state volume, and a full volume is noticed."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

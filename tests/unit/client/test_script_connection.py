@@ -1,7 +1,5 @@
 """The connection between a script and its client."""
 
-from __future__ import annotations
-
 import socket
 import tracemalloc
 from collections.abc import Iterator

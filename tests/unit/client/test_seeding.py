@@ -1,7 +1,5 @@
 """Seeds that are computed for many silos at once are those of each silo."""
 
-from __future__ import annotations
-
 import pytest
 
 from umbel.sdk.seeding import FEW, seeds_of, sequence

@@ -1,7 +1,5 @@
 """When the silos of a local run share the imports of libraries. Almost empty packages stand in for those."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """The memory that the two processes of a client share."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

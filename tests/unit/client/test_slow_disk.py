@@ -1,7 +1,5 @@
 """Writing a large final model takes minutes, in which the client must not be stopped and may be killed."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shutil

@@ -1,7 +1,5 @@
 """A silo stops early enough for its own upload, and says which transfer was late."""
 
-from __future__ import annotations
-
 import asyncio
 
 import numpy as np

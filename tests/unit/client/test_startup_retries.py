@@ -1,7 +1,5 @@
 """The pauses of a client whose server is late. The server is in memory, and the pauses advance the loop's clock."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """A silo's state advances only with a round that the server has committed. Each step here is a new process."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

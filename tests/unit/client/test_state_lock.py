@@ -1,7 +1,5 @@
 """A client in a pod writes to its state volume only after its predecessor has stopped."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import subprocess

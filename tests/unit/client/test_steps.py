@@ -1,7 +1,5 @@
 """Counts of finished and planned steps, and the early end of a training."""
 
-from __future__ import annotations
-
 import pytest
 from contexts import end_time, make_context
 

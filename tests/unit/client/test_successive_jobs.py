@@ -1,7 +1,5 @@
 """`umbel client --jobs` follows the jobs at one address. The user's code runs in a thread, and the server is a fake."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -1,7 +1,5 @@
 """The pauses between the tries of a transfer. The connection is a mock that always breaks."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import AsyncMock, Mock
 

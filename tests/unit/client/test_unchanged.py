@@ -1,7 +1,5 @@
 """A silo's people learn that a training has changed nothing."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

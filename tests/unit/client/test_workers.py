@@ -1,7 +1,5 @@
 """The worker processes that the user's code starts, such as those of a DataLoader."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

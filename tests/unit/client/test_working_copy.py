@@ -1,7 +1,5 @@
 """The update that is computed from the user's arrays, and the arrays that are refused."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from hypothesis import given, settings

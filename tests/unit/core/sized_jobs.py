@@ -1,7 +1,5 @@
 """Jobs whose needs of memory the tests estimate."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What a job records and says when it departs from a paper or achieves nothing."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json

@@ -1,7 +1,5 @@
 """The 4-bit codec: its bytes, its pieces, and the memory that a silo needs for it."""
 
-from __future__ import annotations
-
 import tracemalloc
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The record of an evaluation that only the test silos do, after the training silos' results were released."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

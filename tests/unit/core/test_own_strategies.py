@@ -1,7 +1,5 @@
 """A user's strategy or algorithm on the coordinator and the participant, through a simulation."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from textwrap import dedent, indent

@@ -1,7 +1,5 @@
 """A job that does not fit is told which setting to raise. Files stand in for the kernel's view of a container."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math

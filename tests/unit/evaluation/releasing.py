@@ -1,7 +1,5 @@
 """Takes the silos' metrics through the real messages, sums and thresholds, to the record of an evaluation."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple

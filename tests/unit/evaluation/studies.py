@@ -1,7 +1,5 @@
 """Plays a script's job of several hospitals on the real coordinator, with outages and restarts of the server."""
 
-from __future__ import annotations
-
 import json
 from collections import deque
 from collections.abc import Callable, Collection, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Each test silo's own calibration, with results by silo."""
 
-from __future__ import annotations
-
 import numpy as np
 import pandas as pd
 import pytest

@@ -1,7 +1,5 @@
 """The results of a closing round that leaves the model unchanged, and so keeps those of the round before."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

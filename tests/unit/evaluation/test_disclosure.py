@@ -1,7 +1,5 @@
 """Results that could undo a threshold or a rounding, and the notes that explain what is withheld."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from scipy.special import expit

@@ -1,7 +1,5 @@
 """What the calibration plot, the decision curve and the risk distribution draw."""
 
-from __future__ import annotations
-
 from xml.etree import ElementTree
 
 import numpy as np

@@ -1,7 +1,5 @@
 """What a job of many rounds publishes while silos come and go, and that this changes no model."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """No combination of withheld results crashes the report, the export or the console."""
 
-from __future__ import annotations
-
 import re
 import tempfile
 from functools import partial

@@ -1,7 +1,5 @@
 """An evaluation job under secure aggregation: its terms, its one sum, and parties of earlier releases."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

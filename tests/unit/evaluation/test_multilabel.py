@@ -1,7 +1,5 @@
 """Macro averages over labels, against scikit-learn on the pooled rows."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 

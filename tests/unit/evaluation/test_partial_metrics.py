@@ -1,7 +1,5 @@
 """Metrics that cover different patients: what they publish, and what a reader can get by subtracting them."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """What the report, the export and the status show of an evaluation."""
 
-from __future__ import annotations
-
 import html
 import re
 from dataclasses import replace

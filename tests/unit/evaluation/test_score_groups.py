@@ -1,7 +1,5 @@
 """The cutoffs between score groups, the noise on their events, and the intervals that include it."""
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from typing import Any

@@ -1,7 +1,5 @@
 """The estimates of an evaluation job, against independent libraries on the pooled rows, and their coverage."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Results by subgroup: their values, how small levels are merged, and what is rejected."""
 
-from __future__ import annotations
-
 from itertools import combinations
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The concordance index of an evaluation job: its interval, the paired difference, and what their sums reveal."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from itertools import permutations, product
 from pathlib import Path

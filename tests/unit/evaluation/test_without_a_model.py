@@ -1,7 +1,5 @@
 """Scripts that call only `report`, and clients that define only `evaluate`, in simulations."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

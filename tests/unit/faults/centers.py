@@ -4,8 +4,6 @@ The world also plays the agents and the operator, whose reports and wake-ups are
 `benchmarks/queues.py` prints what the queues cost.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The server's state directory, in memory: what was written survives a crash, whole or not at all."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass, field
 from typing import Any

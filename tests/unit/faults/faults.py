@@ -1,7 +1,5 @@
 """What can go wrong in a simulated job, and how often. Everything is drawn from one seed."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass, fields
 

@@ -1,7 +1,5 @@
 """Members that train for hours, keep their work by the client's own rule, and mask it with the client's own code."""
 
-from __future__ import annotations
-
 import hashlib
 import random
 import zlib

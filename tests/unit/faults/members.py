@@ -1,7 +1,5 @@
 """Virtual members: what each one does with a task is drawn from the job's faults and the member's own generator."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Protocol

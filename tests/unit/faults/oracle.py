@@ -1,7 +1,5 @@
 """The model that federated averaging must give, computed the slow way: every update held, tensor by tensor, float64."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The real coordinator with an in-memory disk, and a host that may crash before each effect."""
 
-from __future__ import annotations
-
 import copy
 from collections import deque
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """What every server of one simulated job works with: a small model of every kind of tensor."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Jobs across centers with queues, in virtual time. `witness` checks each model against NumPy, and counts updates."""
 
-from __future__ import annotations
-
 import math
 import os
 import random

@@ -3,8 +3,6 @@
 A seed that fails is in the message; `simulate` with the same job and seed repeats its course event by event.
 """
 
-from __future__ import annotations
-
 import os
 from collections import Counter
 from typing import Any

@@ -1,7 +1,5 @@
 """Jobs with rounds of hours, on the virtual clock: what outages and restarts cost, with and without masks."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from pathlib import Path

@@ -3,8 +3,6 @@
 The default study has the figures of one real federation of eight hospitals. `benchmarks/weeks.py` prints what it loses.
 """
 
-from __future__ import annotations
-
 import hashlib
 import random
 from collections.abc import Callable

@@ -8,8 +8,6 @@ I6  while a quorum is connected, a round closes or the job ends in bounded time
 I7  nothing below a floor leaves
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

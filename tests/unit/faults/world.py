@@ -5,8 +5,6 @@
 raises Violation if an invariant of `witness` is broken. The same arguments give the same course, event by event.
 """
 
-from __future__ import annotations
-
 import heapq
 import random
 from collections.abc import Callable

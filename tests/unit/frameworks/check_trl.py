@@ -1,7 +1,5 @@
 """The trainers of TRL in a silo, against the same trainers in a plain script. `test_trl.py` runs this file."""
 
-from __future__ import annotations
-
 import copy
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """The scripts and schedules on which the contract of `federate` is tried."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import torch

@@ -1,7 +1,5 @@
 """Rows of test_contract.py: the basic scripts of Lightning, Hugging Face, Keras and JAX."""
 
-from __future__ import annotations
-
 import os
 from functools import partial
 

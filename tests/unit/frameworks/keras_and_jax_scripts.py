@@ -1,7 +1,5 @@
 """Rows of test_contract.py: scripts of Keras and JAX that keep state outside the model's weights."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

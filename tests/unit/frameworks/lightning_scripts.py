@@ -1,7 +1,5 @@
 """Rows of test_contract.py: Lightning scripts that validate, reload their loader, or count batches."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from torch.utils.data import DataLoader

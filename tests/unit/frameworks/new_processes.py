@@ -4,8 +4,6 @@ Only files in the current folder reach the next round's process: for each script
 ``ctx.state_dir``.
 """
 
-from __future__ import annotations
-
 import logging
 import sys
 import warnings

@@ -1,7 +1,5 @@
 """Rounds of a client whose optimizer has state."""
 
-from __future__ import annotations
-
 import copy
 
 from .silo import Silo

@@ -1,7 +1,5 @@
 """One silo without a server: the mean of one update is that update, so each round begins with the last one's result."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Scripts that keep state of their own between rounds."""
 
-from __future__ import annotations
-
 import torch
 
 import umbel

@@ -1,7 +1,5 @@
 """The clients that `federate` makes from a script's functions, in each framework."""
 
-from __future__ import annotations
-
 import os
 
 import numpy as np

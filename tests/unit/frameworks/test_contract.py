@@ -5,8 +5,6 @@ new one in each round: then only the model and the committed state are passed on
 has a new process.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from copy import deepcopy

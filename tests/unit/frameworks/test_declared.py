@@ -1,7 +1,5 @@
 """What a script declares replaces an inference, and ``--dry-run`` tells the two apart."""
 
-from __future__ import annotations
-
 import threading
 
 import pytest

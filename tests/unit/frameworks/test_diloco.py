@@ -1,7 +1,5 @@
 """DiLoCo equals algorithm 1 of its paper (arXiv 2311.08105), written out with torch's own optimizers."""
 
-from __future__ import annotations
-
 import copy
 import runpy
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What shows only when `train` runs: ``--try-train`` says what the job says, and a refused job commits no round."""
 
-from __future__ import annotations
-
 import contextlib
 import importlib
 import json

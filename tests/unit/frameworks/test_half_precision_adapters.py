@@ -1,7 +1,5 @@
 """JAX and Keras train parameters of two bytes, and hand them over as such."""
 
-from __future__ import annotations
-
 import os
 
 import numpy as np

@@ -1,7 +1,5 @@
 """What a tree of JAX may hold beside the parameters, and how `train` may return it."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 
 import jax

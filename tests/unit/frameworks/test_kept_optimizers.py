@@ -1,7 +1,5 @@
 """An optimizer that a script makes once belongs to one silo, and only committed rounds change it."""
 
-from __future__ import annotations
-
 import copy
 
 import pytest

@@ -1,7 +1,5 @@
 """What only a training of Keras or JAX can show, and Umbel does not carry, is named with the line to write."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

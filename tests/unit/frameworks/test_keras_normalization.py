@@ -1,7 +1,5 @@
 """A Normalization layer that each silo adapts ends with the mean and variance of the pooled data."""
 
-from __future__ import annotations
-
 import os
 from copy import deepcopy
 

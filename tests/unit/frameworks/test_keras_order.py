@@ -1,7 +1,5 @@
 """The order of rows in the epochs of a Keras script, against that of a plain `fit`."""
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What a script may do with its LightningModule while Umbel follows its training: copy it, keep an optimizer in it."""
 
-from __future__ import annotations
-
 import copy
 import signal
 

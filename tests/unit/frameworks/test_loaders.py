@@ -1,7 +1,5 @@
 """The loaders that `federate` takes, and the batches that stand in for them."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """A model that `load` has filled predicts what the trained one does."""
 
-from __future__ import annotations
-
 import os
 
 import numpy as np

@@ -1,7 +1,5 @@
 """For each shape of loop, a silo computes what the plain script does, and sends a plan only if it is the true one."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from typing import NamedTuple

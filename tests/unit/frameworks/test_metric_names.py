@@ -1,7 +1,5 @@
 """The names that frameworks give to metrics."""
 
-from __future__ import annotations
-
 import pytest
 
 from umbel.sdk.reported_metrics import valid_metrics

@@ -1,7 +1,5 @@
 """A model's settings read the same in every process. tests/export/test_settings.py covers the real frameworks."""
 
-from __future__ import annotations
-
 import json
 from types import SimpleNamespace
 

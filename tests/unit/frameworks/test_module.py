@@ -1,7 +1,5 @@
 """What survives on a module, which of its tensors travel, and how a result is loaded."""
 
-from __future__ import annotations
-
 import copy
 import subprocess
 import sys

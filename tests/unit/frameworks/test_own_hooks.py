@@ -1,7 +1,5 @@
 """The contract of test_contract.py, for scripts whose own hooks and counters meet a schedule or a restart."""
 
-from __future__ import annotations
-
 from copy import deepcopy
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Ranks never share a GPU. The GPUs are mocked, because the tests' machines have none."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

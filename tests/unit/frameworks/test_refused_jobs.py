@@ -1,7 +1,5 @@
 """A job that an adapter cannot train is refused before round 1, with the line to write."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -1,7 +1,5 @@
 """What helps against an exception of another library is said beside it."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from sklearn.linear_model import LogisticRegression, SGDClassifier

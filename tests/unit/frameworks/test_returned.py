@@ -1,7 +1,5 @@
 """What a script's functions may return: the trained model, what a framework measured, other libraries' arrays."""
 
-from __future__ import annotations
-
 import copy
 import itertools
 import os

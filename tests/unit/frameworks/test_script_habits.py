@@ -1,7 +1,5 @@
 """Habits that are harmless in a plain script, but matter once the script is called in each round and in each silo."""
 
-from __future__ import annotations
-
 import os
 
 import numpy as np

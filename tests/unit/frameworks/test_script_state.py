@@ -1,7 +1,5 @@
 """What a PyTorch script keeps beside its weights and optimizers is carried, declared, or named in a notice."""
 
-from __future__ import annotations
-
 from copy import deepcopy
 
 import pytest

@@ -1,7 +1,5 @@
 """What a script sets up at its first step is there in each round, although its counters go on."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 import torch

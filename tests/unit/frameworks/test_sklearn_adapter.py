@@ -1,7 +1,5 @@
 """The estimators of scikit-learn that can be trained over silos learn as they would alone."""
 
-from __future__ import annotations
-
 import warnings
 
 import numpy as np

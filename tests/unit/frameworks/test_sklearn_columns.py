@@ -1,7 +1,5 @@
 """Without a declaration, a scikit-learn job still does not average models whose columns have different orders."""
 
-from __future__ import annotations
-
 import copy
 import json
 import pickle

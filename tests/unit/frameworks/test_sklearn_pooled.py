@@ -1,7 +1,5 @@
 """scikit-learn over silos that differ: scalers of the pooled data, missing classes, and loading the result."""
 
-from __future__ import annotations
-
 import pickle
 from typing import NamedTuple
 

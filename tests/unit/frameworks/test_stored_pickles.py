@@ -1,7 +1,5 @@
 """A silo's stored state opens although the classes that it names have moved."""
 
-from __future__ import annotations
-
 import io
 import zipfile
 

@@ -3,8 +3,6 @@
 TensorFlow is no dependency. The tests use it if it is installed, and otherwise a stand-in with its class names.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import sys
 from types import SimpleNamespace

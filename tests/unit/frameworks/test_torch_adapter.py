@@ -1,7 +1,5 @@
 """What a torch script may do to the module in `train` and `evaluate`, and what the next call gets."""
 
-from __future__ import annotations
-
 import copy
 from functools import partial
 from multiprocessing.reduction import ForkingPickler

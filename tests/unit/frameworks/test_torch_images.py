@@ -1,7 +1,5 @@
 """Networks of many clients get the same gradients, whatever the order of their images in memory."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

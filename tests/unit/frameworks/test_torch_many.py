@@ -1,7 +1,5 @@
 """Small torch models that are trained together give what each gives by itself."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -1,7 +1,5 @@
 """What a strategy and the history learn of a torch loop that does not make one optimiser step for each batch."""
 
-from __future__ import annotations
-
 import pytest
 import torch
 from torch.utils.data import DataLoader

@@ -1,7 +1,5 @@
 """What the trainers cannot carry over rounds is refused before round 1, or named in a notice."""
 
-from __future__ import annotations
-
 import re
 from copy import deepcopy
 from functools import partial

@@ -1,7 +1,5 @@
 """The trainers of Hugging Face and Lightning in a silo, against the same trainers in a plain script."""
 
-from __future__ import annotations
-
 import copy
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 By hand: ``PYTHONPATH=.venv/trl .venv/bin/pytest tests/unit/frameworks/check_trl.py``.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

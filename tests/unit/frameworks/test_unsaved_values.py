@@ -1,7 +1,5 @@
 """A value that the training changes, and that is not carried over rounds, is named in the first round."""
 
-from __future__ import annotations
-
 import os
 
 import numpy as np

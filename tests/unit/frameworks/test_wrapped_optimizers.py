@@ -1,7 +1,5 @@
 """An optimizer that wraps another one shares its groups, and often its state. Rounds still equal the plain epochs."""
 
-from __future__ import annotations
-
 from copy import deepcopy
 from functools import partial
 

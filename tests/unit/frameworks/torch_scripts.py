@@ -1,7 +1,5 @@
 """Rows of test_contract.py: the data, the network, and scripts with a PyTorch loop of their own."""
 
-from __future__ import annotations
-
 import numpy as np
 import torch
 from torch.optim import lr_scheduler

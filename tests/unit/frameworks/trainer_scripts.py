@@ -1,7 +1,5 @@
 """Rows of test_contract.py: scripts whose callbacks and hooks keep something that a new trainer would not have."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import torch

@@ -1,7 +1,5 @@
 """The fused loops give the bits of the NumPy code, which is their definition. Numba really compiles them."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """When Numba is imported, and that a party goes on without it."""
 
-from __future__ import annotations
-
 import logging
 import os
 import subprocess

@@ -4,8 +4,6 @@
 to the job" of docs/architecture.md says where each column is implemented.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal

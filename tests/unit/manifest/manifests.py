@@ -1,7 +1,5 @@
 """Builds manifests for tests."""
 
-from __future__ import annotations
-
 import copy
 from typing import Any
 

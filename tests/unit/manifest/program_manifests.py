@@ -1,7 +1,5 @@
 """Manifests with a program or an analysis, and the settings that those refuse."""
 
-from __future__ import annotations
-
 from typing import Any
 
 ANALYSIS = {"columns": {"sex": {"levels": ["f", 1]}, "age": {"missing": [0]}}, "steps": [{"describe": {"by": "sex"}}]}

@@ -1,7 +1,5 @@
 """Formulas, filters, and the fields of spec.analysis that do not fit together."""
 
-from __future__ import annotations
-
 import pytest
 
 from umbel.manifest.checks.analysis import faults

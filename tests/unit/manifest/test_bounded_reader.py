@@ -1,7 +1,5 @@
 """All YAML goes through one reader, which limits its size and depth."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

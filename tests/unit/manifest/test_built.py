@@ -1,7 +1,5 @@
 """`umbel.Job`: a manifest that is built in Python."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The fields that may change while a job runs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from unit.manifest.manifests import MANIFEST, manifest

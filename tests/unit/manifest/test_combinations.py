@@ -1,7 +1,5 @@
 """Every check of a manifest has its counterpart on a cluster: a rule of the CRD, or else the operator."""
 
-from __future__ import annotations
-
 import ast
 import copy
 import inspect

@@ -1,7 +1,5 @@
 """Which settings go with which strategy."""
 
-from __future__ import annotations
-
 from collections import UserDict, UserList
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`compression.updates: Auto` depends on how a client connects."""
 
-from __future__ import annotations
-
 import pytest
 from unit.manifest.manifests import resolved
 

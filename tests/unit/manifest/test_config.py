@@ -1,7 +1,5 @@
 """The settings for the user's code: their types, their size, and the ones that each silo gets."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

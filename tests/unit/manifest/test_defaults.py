@@ -1,7 +1,5 @@
 """The defaults of a FederatedJob."""
 
-from __future__ import annotations
-
 import datetime
 import math
 

@@ -1,7 +1,5 @@
 """Checks the code against `field_table`, so that a new field cannot be forgotten in one of the places that need it."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Mapping
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Properties of all fields: they are described and bounded, and any value is accepted or gives an error message."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Manifests as YAML files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A manifest that `kubectl create` names, as a CronJob needs it, is also one for the local commands."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

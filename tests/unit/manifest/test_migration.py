@@ -1,7 +1,5 @@
 """A job that began earlier keeps its defaults, and the fields that a new job leaves unset stay unset."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A job with an analysis or a program."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """What is incompatible with masks or noise is refused with both fields, and their defaults fit."""
 
-from __future__ import annotations
-
 import pytest
 from manifests import job_manifest, silo_entries
 

@@ -1,7 +1,5 @@
 """The error messages for invalid manifests."""
 
-from __future__ import annotations
-
 import datetime
 import math
 from typing import Any

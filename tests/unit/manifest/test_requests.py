@@ -1,7 +1,5 @@
 """A new job's pods reserve the CPUs and the memory to which the job limits them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Settings that are allowed but risky."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A job with a script: what a silo is given to run, and what is refused before round 1."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,8 +1,6 @@
 """A manifest means the same to a local command as in a cluster, or the command says where it does not.
 tests/charts/test_stored.py compares with real kubectl and Helm."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

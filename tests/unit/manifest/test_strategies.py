@@ -1,7 +1,5 @@
 """Strategies in a manifest: parameters, and the settings of the round that they need."""
 
-from __future__ import annotations
-
 from unit.manifest.manifests import refusal, resolved
 
 from umbel.manifest import strategies

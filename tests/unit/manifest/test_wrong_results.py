@@ -1,7 +1,5 @@
 """Settings that cannot give a right result are refused in a new job, and stay in a job that began earlier."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,8 +1,6 @@
 """An API server in memory with the interface of `kube.Kube`. It stores objects, honours finalizers, and does the work
 of the cluster's controllers whenever somebody waits."""
 
-from __future__ import annotations
-
 import copy
 import itertools
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Pods that share claims, and a namespace in memory with the Events of Kubernetes' attach controller."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from unit.operator.api_fake import Api

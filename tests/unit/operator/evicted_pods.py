@@ -1,7 +1,5 @@
 """Pods as Kubernetes leaves them after each kind of eviction. The messages are those of the kubelet."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from umbel_operator.api.conditions import timestamp

@@ -1,7 +1,5 @@
 """Writes kubeconfigs for tests."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

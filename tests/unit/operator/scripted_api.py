@@ -1,7 +1,5 @@
 """An HTTP server that gives the answers of an API server in a fixed order."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 

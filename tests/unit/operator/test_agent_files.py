@@ -1,7 +1,5 @@
 """`spec.app.keepFiles` from the hub to a client's variables, and `umbel agent files`."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A condition keeps the time of its last transition, from which deadlines and times to live are counted."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

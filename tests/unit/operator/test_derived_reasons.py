@@ -1,7 +1,5 @@
 """The groups of reasons that follow from the rows of the tables."""
 
-from __future__ import annotations
-
 from umbel_operator.agent.decisions.policy import TO_BE_ASKED
 from umbel_operator.api import evictions
 from umbel_operator.hub.status.progressing import KEPT_OUT

@@ -1,7 +1,5 @@
 """The certificates that devices need: their pool's without a hub, and the server's with a public name."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

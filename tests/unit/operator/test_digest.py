@@ -1,7 +1,5 @@
 """Whether an object still is as it was applied, by this process or by an earlier one."""
 
-from __future__ import annotations
-
 import copy
 from typing import Any
 

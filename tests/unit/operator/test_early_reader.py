@@ -3,8 +3,6 @@
 The API server is in memory, where each pod runs at once. The pods' commands run here, on a folder.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

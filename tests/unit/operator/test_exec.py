@@ -1,7 +1,5 @@
 """Commands in pods, through the API server."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The commands that the hub's chart runs in a pod also take one of kubectl's contexts, and stay in it."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from pathlib import Path

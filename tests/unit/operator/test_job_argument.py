@@ -1,7 +1,5 @@
 """The commands for a job on a hub check its name before they ask the hub."""
 
-from __future__ import annotations
-
 import click
 import pytest
 

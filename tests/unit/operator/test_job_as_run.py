@@ -1,7 +1,5 @@
 """What `umbel submit` says while a job waits."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

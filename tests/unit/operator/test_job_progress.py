@@ -1,7 +1,5 @@
 """The lines that `SubmittedJob.wait` prints."""
 
-from __future__ import annotations
-
 import pytest
 
 from umbel_operator.cli.submit.progress import JobProgress

@@ -1,7 +1,5 @@
 """`umbel status` says how long a job still takes, and what it warns of."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

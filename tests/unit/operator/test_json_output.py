@@ -1,7 +1,5 @@
 """With ``--json``, standard output holds one valid JSON object, or after an error nothing."""
 
-from __future__ import annotations
-
 import json
 import math
 import shutil

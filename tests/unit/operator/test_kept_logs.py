@@ -1,7 +1,5 @@
 """Logs outlive their processes, and the silo's administrator reads them and the model."""
 
-from __future__ import annotations
-
 import math
 import os
 import subprocess

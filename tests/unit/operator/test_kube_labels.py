@@ -1,7 +1,5 @@
 """The common labels in the updates of a command, which has to look them up."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import AsyncMock
 

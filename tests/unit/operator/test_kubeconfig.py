@@ -1,7 +1,5 @@
 """How API servers are reached, with kubeconfigs as kubectl reads them."""
 
-from __future__ import annotations
-
 import json
 import ssl
 import sys

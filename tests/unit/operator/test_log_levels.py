@@ -1,7 +1,5 @@
 """The level of the operator's and the agent's log applies to Umbel's own lines, and never makes a library verbose."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

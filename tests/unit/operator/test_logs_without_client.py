@@ -1,7 +1,5 @@
 """`umbel agent logs` says why a client has not started. The cluster's messages are those of a real one."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import sys

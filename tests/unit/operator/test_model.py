@@ -1,7 +1,5 @@
 """`umbel model get`: which volume is read, and the wait for a job that has just become Complete."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

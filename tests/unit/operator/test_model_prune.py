@@ -1,7 +1,5 @@
 """Which volumes `umbel model prune` and `remove` delete. The API server is in memory; tests/api has a real one."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import io

@@ -1,7 +1,5 @@
 """Commands wait for a node that an autoscaler has yet to start, and say so."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

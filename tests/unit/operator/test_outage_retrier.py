@@ -1,7 +1,5 @@
 """Which errors a long wait outlasts. The answers are played, in virtual time; tests/api restarts a real API server."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """How commands write files."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

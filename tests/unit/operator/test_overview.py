@@ -1,7 +1,5 @@
 """`umbel hub status`: its lines and its warnings."""
 
-from __future__ import annotations
-
 import dataclasses
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A pod follows its ReadWriteOnce claim to another pod's node, waits there, and is never pinned for longer."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A job's pods ask autoscalers not to move them, and opt out of service meshes. The keys are the vendors' own."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Requests to an API server that is too busy."""
 
-from __future__ import annotations
-
 import pytest
 from aiohttp import web
 from unit.operator.api_fake import Clock

@@ -1,7 +1,5 @@
 """What removing or revoking a silo deletes at the hub. The API server is in memory; tests/api has a real one."""
 
-from __future__ import annotations
-
 import pytest
 
 from umbel.errors import CliError

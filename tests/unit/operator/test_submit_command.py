@@ -3,8 +3,6 @@
 The API server is in memory, and a mock reads the volumes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import io
 import itertools

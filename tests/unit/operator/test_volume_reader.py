@@ -1,7 +1,5 @@
 """A server may end while a report is read from it. The API server and the pods are mocks here."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

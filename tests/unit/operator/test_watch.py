@@ -1,7 +1,5 @@
 """How often a client of an API server repeats a watch that is refused or interrupted."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """A TLS server that plays an API server, and a proxy that leads to it."""
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 import ssl

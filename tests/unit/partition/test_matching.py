@@ -1,7 +1,5 @@
 """A test set that is split like the training set."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

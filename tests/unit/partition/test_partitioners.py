@@ -1,7 +1,5 @@
 """Each way to split a data set: which rows a part has, and what cannot be split."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """The picture of a partition: an SVG that shows the rows of each part by label."""
 
-from __future__ import annotations
-
 from xml.etree import ElementTree
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Clients that declare their loss and their metrics for DP-SGD."""
 
-from __future__ import annotations
-
 import torch
 from torch import nn
 from torch.nn.functional import cross_entropy

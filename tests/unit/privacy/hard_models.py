@@ -1,7 +1,5 @@
 """Models on which the bound of one example is hard to keep, and one step with them."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

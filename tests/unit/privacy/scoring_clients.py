@@ -1,7 +1,5 @@
 """Clients that evaluate under DP-SGD."""
 
-from __future__ import annotations
-
 import torch
 from torch.utils.data import DataLoader, TensorDataset
 

@@ -1,7 +1,5 @@
 """Training scripts and one silo that runs them under DP-SGD, without a server."""
 
-from __future__ import annotations
-
 import numpy as np
 import torch
 from contexts import make_context

@@ -1,7 +1,5 @@
 """Simulated pools with maxParticipations: the noise that a device really gets, the dry run, and refusals."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections import Counter

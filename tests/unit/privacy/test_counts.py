@@ -1,8 +1,6 @@
 """Under DP-SGD, metrics come from pooled counts with noise. The clients here only claim to bound their counts, as a
 mock of the torch adapter, which test_dp_sgd_evaluation.py tests."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

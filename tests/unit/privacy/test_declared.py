@@ -1,7 +1,5 @@
 """The client of `federate_loss`: its batches, its noise, its persons, and what it refuses."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

@@ -1,7 +1,5 @@
 """With the loss of one example declared, no model and no loss lets an example move a step by more than the clip."""
 
-from __future__ import annotations
-
 import logging
 
 import numpy as np

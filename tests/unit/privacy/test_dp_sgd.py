@@ -1,7 +1,5 @@
 """Ordinary scripts equal DP-SGD as the paper has it, with the noise that the budget needs."""
 
-from __future__ import annotations
-
 import copy
 import math
 import re

@@ -1,7 +1,5 @@
 """One example moves a metric's counts by at most one, however `evaluate` computes it."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

@@ -1,7 +1,5 @@
 """A silo's people are told when DP-SGD trains or measures something else than their script means."""
 
-from __future__ import annotations
-
 import logging
 import math
 

@@ -1,7 +1,5 @@
 """DP-SGD runs in one process, and `umbel run` says so before it starts any."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A script for which Umbel cannot ensure DP-SGD is refused with the line to write, and nothing is vouched for."""
 
-from __future__ import annotations
-
 import copy
 import itertools
 import sys

@@ -1,7 +1,5 @@
 """A job that only evaluates takes the adapters of all frameworks, and one row has a bounded effect in each."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import NamedTuple

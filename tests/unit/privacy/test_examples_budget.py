@@ -1,7 +1,5 @@
 """A silo keeps to its budget for examples by itself, and lets no number leave without noise."""
 
-from __future__ import annotations
-
 import math
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Under DP-SGD, any mean with a declared range is released with noise."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

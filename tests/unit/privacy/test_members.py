@@ -1,7 +1,5 @@
 """Differential privacy for members: clipping and noise at the server, and a budget that every attempt is charged to."""
 
-from __future__ import annotations
-
 import json
 import math
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What a noisy sum could reveal beside its value: its last digits, and how many members are in it."""
 
-from __future__ import annotations
-
 import itertools
 import math
 

@@ -1,7 +1,5 @@
 """Ordinary scripts in which one row or person could count more than once, or in another way than the script means."""
 
-from __future__ import annotations
-
 import random
 
 import numpy as np

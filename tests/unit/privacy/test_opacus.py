@@ -1,7 +1,5 @@
 """With one seed, Opacus draws other noise and other batches each time, or the step is refused."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """PLD accounting against the exact formula for Gaussian noise, and against values from Google's dp-accounting."""
 
-from __future__ import annotations
-
 import json
 import math
 from dataclasses import asdict, replace

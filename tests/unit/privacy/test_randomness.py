@@ -1,7 +1,5 @@
 """Secret random numbers have the right distribution. A right generator fails these tests less than once in 10⁸ runs."""
 
-from __future__ import annotations
-
 import numpy as np
 from scipy import stats
 

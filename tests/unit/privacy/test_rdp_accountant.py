@@ -1,7 +1,5 @@
 """The expected values of ε are those on which Google's dp-accounting and Opacus agree."""
 
-from __future__ import annotations
-
 import pytest
 
 from umbel.privacy.rdp_accountant import Allowance, BudgetPlan, epsilon_at, gaussian_epsilon

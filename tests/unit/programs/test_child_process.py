@@ -1,7 +1,5 @@
 """The processes of a program, in a silo and at the server, are the child process that training uses too."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Sums of encoded answers are exact."""
 
-from __future__ import annotations
-
 import json
 import math
 import struct

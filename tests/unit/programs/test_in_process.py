@@ -1,7 +1,5 @@
 """What a program and its silos can do, and what they are told if they do it wrong."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

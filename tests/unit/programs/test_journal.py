@@ -1,7 +1,5 @@
 """The journal returns a sum only for the question that it answered."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 from unittest.mock import Mock

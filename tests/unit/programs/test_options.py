@@ -1,7 +1,5 @@
 """The commands and functions that run an analysis, as far as they need no other process."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A sum needs every silo."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from types import SimpleNamespace

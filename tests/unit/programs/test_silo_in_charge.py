@@ -1,7 +1,5 @@
 """A silo works only for the job that it has approved, and counts its questions on disk."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """What a model's record says, and what it must not say."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`umbel verify` tells whether a file is the model of a record."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import struct

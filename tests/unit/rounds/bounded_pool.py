@@ -1,7 +1,5 @@
 """Plays rounds with a pool whose job has maxParticipations."""
 
-from __future__ import annotations
-
 from unit.rounds.play import Play, job
 from unit.rounds.pool_rounds import SMALL, phones
 

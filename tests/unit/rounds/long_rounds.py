@@ -1,7 +1,5 @@
 """Plays rounds that take long, with a silo that stays away."""
 
-from __future__ import annotations
-
 from unit.rounds.play import Play, job, last
 
 from umbel.rounds import actions as do

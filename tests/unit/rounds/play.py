@@ -1,7 +1,5 @@
 """Drives a round engine in tests: with virtual time, and with one method for each thing that members and server do."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Plays rounds with a pool of devices."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from unit.rounds.play import Play, job, of

@@ -1,7 +1,5 @@
 """An absent silo is waited for as long as a round takes, and the rounds without one are counted."""
 
-from __future__ import annotations
-
 import pytest
 from unit.rounds.long_rounds import PATIENCE, TIMEOUT, evaluate_and_release, long_rounds, round_without_s3, warned
 from unit.rounds.play import Play, job, of

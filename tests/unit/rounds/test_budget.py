@@ -1,7 +1,5 @@
 """Whose count of attempts ends a private job. Three rounds have a budget of four trainings and two evaluations."""
 
-from __future__ import annotations
-
 import pytest
 from unit.rounds.play import Play, job, last, of
 

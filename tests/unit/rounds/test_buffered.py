@@ -1,7 +1,5 @@
 """Buffered mode: members that still train when a round closes go on, and their updates count in a later round."""
 
-from __future__ import annotations
-
 import gc
 import math
 

@@ -1,7 +1,5 @@
 """The end of a round: when it closes, with which result, and how members are answered."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

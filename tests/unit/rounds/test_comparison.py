@@ -1,7 +1,5 @@
 """An evaluation says how many silos are missing, and only numbers over the same silos are compared."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Silos that their own rules keep away: they get no task until they declare again, and the job does not fail for it."""
 
-from __future__ import annotations
-
 import pytest
 
 from umbel.rounds import actions as do

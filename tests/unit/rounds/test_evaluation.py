@@ -1,7 +1,5 @@
 """Evaluation, release, and the early end of a job by its metrics."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

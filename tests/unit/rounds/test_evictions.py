@@ -1,7 +1,5 @@
 """A drain costs no attempt, and evictions for a client's own use end the job. The timeout is 100 s."""
 
-from __future__ import annotations
-
 import pytest
 from unit.rounds.play import Play, job, of, only
 

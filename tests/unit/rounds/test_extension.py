@@ -1,7 +1,5 @@
 """Rounds and evaluations without rounds.timeoutSeconds: 600 s, and up to a day while a connected silo works."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """When failures of the job's code end a job that still has its quorum."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

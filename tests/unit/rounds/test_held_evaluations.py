@@ -1,7 +1,5 @@
 """Evaluations that absent silos keep below the thresholds: three silos, and eleven examples. Each silo has five."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

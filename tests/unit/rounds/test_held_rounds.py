@@ -1,7 +1,5 @@
 """Rounds and evaluations that stay open for queued silos. The timeout is 100 s."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """spec.evaluation.initial in the round engine."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Sessions and members, suspension, edits, the job's deadline, restarts."""
 
-from __future__ import annotations
-
 import json
 
 from unit.rounds.play import Play, Steps, job, kinds, last, of, only

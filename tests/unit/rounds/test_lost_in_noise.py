@@ -1,7 +1,5 @@
 """A private job warns while the noise leaves none of its metrics with a value."""
 
-from __future__ import annotations
-
 from unit.rounds.play import Play, job, last
 
 from umbel.rounds import actions as do

@@ -1,7 +1,5 @@
 """The opening of rounds: when they open, which members are invited, and which reason is given for waiting."""
 
-from __future__ import annotations
-
 from unit.rounds.play import Play, Steps, job, kinds, last, of, only
 
 from umbel.rounds import actions as do

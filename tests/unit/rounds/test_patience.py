@@ -1,7 +1,5 @@
 """Rounds of hours: how long absent silos are waited for, edits of timeouts, and the warnings while a job runs."""
 
-from __future__ import annotations
-
 import pytest
 from unit.rounds.long_rounds import PATIENCE, TIMEOUT, evaluate_and_release, long_rounds, round_without_s3, warned
 from unit.rounds.play import Play, job, last, of, only

@@ -1,7 +1,5 @@
 """Devices of a pool with the real engine: who is selected, who is sent away, and that nothing is kept about them."""
 
-from __future__ import annotations
-
 import heapq
 import random
 from collections import Counter

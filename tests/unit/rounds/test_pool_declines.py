@@ -1,7 +1,5 @@
 """Devices whose own rules keep them away for now, as those of most phones do by day."""
 
-from __future__ import annotations
-
 from unit.rounds.play import last, of
 
 from umbel.rounds import actions as do

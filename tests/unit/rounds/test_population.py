@@ -1,7 +1,5 @@
 """A simulated population with the real engine, at a cost that depends on the cohort only."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from unit.rounds.play import job, make_full_update

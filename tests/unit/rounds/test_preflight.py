@@ -1,7 +1,5 @@
 """Round 1 waits for the silos' preflights, and does not open if one has failed."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Devices that may train only at some hours, and only once in a while."""
 
-from __future__ import annotations
-
 import pytest
 from manifests import job_manifest
 

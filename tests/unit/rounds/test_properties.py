@@ -1,7 +1,5 @@
 """The invariants of the engine under any sequence of events."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 

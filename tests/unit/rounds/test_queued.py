@@ -1,7 +1,5 @@
 """Members in a queue that the quorum does not need: no round waits for them, and they do not count as failures."""
 
-from __future__ import annotations
-
 from unit.rounds.play import Play, job, last, of, only
 
 from umbel.rounds import actions as do

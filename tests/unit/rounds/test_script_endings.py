@@ -1,7 +1,5 @@
 """What the final status of a script's job says about its closing round."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The size of a cohort and the selection of its members."""
 
-from __future__ import annotations
-
 from collections import Counter
 from math import comb
 

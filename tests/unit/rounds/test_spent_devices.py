@@ -1,7 +1,5 @@
 """The engine under maxParticipations: it invites only devices with participations left, and says when they run out."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

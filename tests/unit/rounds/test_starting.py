@@ -1,7 +1,5 @@
 """Members that are known to be starting are waited for, and no edit lets a round open with too few."""
 
-from __future__ import annotations
-
 import pytest
 from unit.rounds.play import Play, job, of, only
 

@@ -1,7 +1,5 @@
 """When a training is said to have gone wrong, and where that is shown."""
 
-from __future__ import annotations
-
 import json
 import math
 from pathlib import Path

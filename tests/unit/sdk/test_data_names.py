@@ -1,7 +1,5 @@
 """Declared features and classes mean the same in every silo."""
 
-from __future__ import annotations
-
 import json
 import runpy
 from pathlib import Path

@@ -4,8 +4,6 @@ Each value passes the protocol's message or the encoding of secure aggregation, 
 scikit-learn on all rows.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import pickle

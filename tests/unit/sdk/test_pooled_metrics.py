@@ -1,7 +1,5 @@
 """Metrics of the pooled data, against scikit-learn and SciPy on all rows."""
 
-from __future__ import annotations
-
 import json
 from functools import partial
 

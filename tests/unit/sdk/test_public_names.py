@@ -1,7 +1,5 @@
 """Each public name is described, with its parameters and with an example that gives the result which it shows."""
 
-from __future__ import annotations
-
 import doctest
 import os
 from pathlib import Path

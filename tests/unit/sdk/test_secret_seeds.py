@@ -1,7 +1,5 @@
 """Without spec.seed, a real silo's random numbers follow from a secret. tests/script has whole jobs."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import random

@@ -1,7 +1,5 @@
 """Dice and IoU by case, fed scan by scan in three silos, against MONAI's metrics on all scans."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

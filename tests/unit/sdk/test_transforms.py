@@ -1,7 +1,5 @@
 """MONAI's random transforms have generators of their own, which follow the seed, the round and the silo."""
 
-from __future__ import annotations
-
 import pytest
 import torch
 from torch.utils.data import ConcatDataset, DataLoader, StackDataset

@@ -1,7 +1,5 @@
 """The steps of a masked count of metrics."""
 
-from __future__ import annotations
-
 from umbel.wire import umbel_pb2 as pb
 
 from .pinned_silos import MODEL, SILOS, Silo, all_keys

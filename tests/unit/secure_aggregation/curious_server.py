@@ -1,7 +1,5 @@
 """A server that keeps every sum that it can unmask."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from pathlib import Path
 

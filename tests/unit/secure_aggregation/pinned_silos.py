@@ -1,7 +1,5 @@
 """Silos that have pinned each other's keys, to which a test plays the server."""
 
-from __future__ import annotations
-
 import hashlib
 import time
 

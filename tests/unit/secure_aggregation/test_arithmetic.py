@@ -1,7 +1,5 @@
 """Shares, masks and words give exactly what the server would have computed from single updates."""
 
-from __future__ import annotations
-
 import itertools
 import math
 import os

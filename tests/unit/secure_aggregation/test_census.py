@@ -1,7 +1,5 @@
 """What a silo sends without a mask does not show which metrics it has, nor their sizes."""
 
-from __future__ import annotations
-
 import math
 from pathlib import Path
 

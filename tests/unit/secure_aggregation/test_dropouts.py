@@ -1,7 +1,5 @@
 """Dropouts at each step of the protocol: the model equals the reference's, and never gets two different sums."""
 
-from __future__ import annotations
-
 import itertools
 import struct
 from collections import defaultdict

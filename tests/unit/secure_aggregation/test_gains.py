@@ -1,7 +1,5 @@
 """A server cannot unmask a gain of fewer than five silos, and gets no baseline without a mask."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """A server that tells silos different things, or what they have not approved, is given nothing that it could use."""
 
-from __future__ import annotations
-
 import copy
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """All sums of one round that a server could unmask are equal, through partial updates, absences and crashes."""
 
-from __future__ import annotations
-
 import itertools
 from pathlib import Path
 

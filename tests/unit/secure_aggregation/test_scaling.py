@@ -1,7 +1,5 @@
 """A server with secure aggregation refuses a client that would scale its update by another rule."""
 
-from __future__ import annotations
-
 import pytest
 from unit.operator.hub.world import federated_job
 

@@ -3,8 +3,6 @@
 A new field fails the first test until it is in one of the tables here.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math

@@ -1,7 +1,5 @@
 """The published vectors are current, and follow from docs/reference/secure-aggregation-protocol.md alone."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import json

@@ -3,8 +3,6 @@
 Each test also sums without carries, as Umbel 0.2 did, to show that it would notice a difference.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from pathlib import Path

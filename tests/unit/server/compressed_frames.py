@@ -1,7 +1,5 @@
 """Compressed uploads, whole and malformed."""
 
-from __future__ import annotations
-
 import numpy as np
 import zstandard
 

@@ -1,7 +1,5 @@
 """A disk that fails at its nth operation, and the files that a crash at that point would leave behind."""
 
-from __future__ import annotations
-
 import builtins
 import contextlib
 import errno

@@ -1,8 +1,6 @@
 """Silos with lines of their own and one round of uploads, in virtual time. `upload_to_end` decides as it does at the
 server; what a broken or ended upload had sent is lost."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Starts a server from a state or from a model file."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any

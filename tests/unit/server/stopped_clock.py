@@ -1,7 +1,5 @@
 """A job and a clock for a server that starts from stored state."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import umbel

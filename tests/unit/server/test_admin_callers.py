@@ -1,7 +1,5 @@
 """What a caller that is turned away leaves behind, and the longest list of members that has to fit."""
 
-from __future__ import annotations
-
 import json
 import logging
 import ssl

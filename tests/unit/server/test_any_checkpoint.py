@@ -1,7 +1,5 @@
 """Names, shapes and types come from the app, and only the values from a checkpoint."""
 
-from __future__ import annotations
-
 import asyncio
 import runpy
 import sys

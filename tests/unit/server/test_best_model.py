@@ -1,7 +1,5 @@
 """The best model stays when later ones are worse, through a crash too."""
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A server refuses a stored state if a setting has changed on which that state depends."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

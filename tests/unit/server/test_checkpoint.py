@@ -1,7 +1,5 @@
 """Checkpoints are written completely or not at all, whatever the disk does and whenever the process dies."""
 
-from __future__ import annotations
-
 import hashlib
 import itertools
 import json

@@ -1,7 +1,5 @@
 """A checkpoint in half precision does not lower the precision of the model that the app creates."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Int8 updates in a zstd frame, at the server."""
 
-from __future__ import annotations
-
 import tracemalloc
 from collections.abc import AsyncIterator, Iterator
 from concurrent.futures import ThreadPoolExecutor

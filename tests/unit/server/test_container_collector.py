@@ -1,7 +1,5 @@
 """A container's use and limits, from files as the kernel writes them for both versions of control groups."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

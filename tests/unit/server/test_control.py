@@ -1,7 +1,5 @@
 """The operator's requests reach the round engine with the names that the engine and the manifest use."""
 
-from __future__ import annotations
-
 import io
 import json
 from types import SimpleNamespace

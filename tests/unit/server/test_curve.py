@@ -1,7 +1,5 @@
 """The learning curve is bounded, covers the whole job, and has only values that a round has released."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A disk that is really full: the kernel cuts the write short, in a process of its own."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

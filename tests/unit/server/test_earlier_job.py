@@ -1,7 +1,5 @@
 """What the server of a continued job takes over. tests/reference checks its model and the silos' state."""
 
-from __future__ import annotations
-
 import hashlib
 from pathlib import Path
 

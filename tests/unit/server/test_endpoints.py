@@ -1,7 +1,5 @@
 """Who may do what at the admin port, over real TLS, and what the plain port says."""
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 import socket

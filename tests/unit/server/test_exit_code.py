@@ -1,7 +1,5 @@
 """The exit code of a server that cannot start says whether another start may succeed."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 from typing import Any

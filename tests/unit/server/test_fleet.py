@@ -1,7 +1,5 @@
 """The server's counts of a pool's devices, its warnings about them, and the end of its handover."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from typing import Any

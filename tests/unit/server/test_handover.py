@@ -1,7 +1,5 @@
 """How long a server waits for its members after the end. The times are those of docs/reference/protocol.md."""
 
-from __future__ import annotations
-
 import pytest
 
 from umbel.server.members.handover import Handover

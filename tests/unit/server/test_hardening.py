@@ -1,7 +1,5 @@
 """What a hardened process cannot do any more; each in a process of its own."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """``history.jsonl``: every released round once, whatever was cut short."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

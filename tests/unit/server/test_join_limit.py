@@ -1,7 +1,5 @@
 """Devices that join too fast are told when to come back. The clock is the test's own."""
 
-from __future__ import annotations
-
 import contextlib
 import heapq
 from collections.abc import AsyncIterator

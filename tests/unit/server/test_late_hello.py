@@ -1,7 +1,5 @@
 """A client whose first message is slow may try again: nothing is wrong with it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Only one server uses a state directory, and every start has its own epoch."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The log contains only what its schema allows. A library's message is logged by location, without its text."""
 
-from __future__ import annotations
-
 import io
 import json
 import logging

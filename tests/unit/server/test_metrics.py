@@ -1,7 +1,5 @@
 """What ``/metrics`` may say, and when it may begin to say it."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

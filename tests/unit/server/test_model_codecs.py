@@ -1,7 +1,5 @@
 """Each client gets the model in a form that it can decode."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from umbel.server.served_model import ServedModel

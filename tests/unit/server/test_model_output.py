@@ -1,7 +1,5 @@
 """The output's destination is checked before round 1 and after an edit, and its upload is retried."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from pathlib import Path

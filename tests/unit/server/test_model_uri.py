@@ -1,7 +1,5 @@
 """The model goes where the job says, whole or not at all, and a refusal says which field to mend."""
 
-from __future__ import annotations
-
 import errno
 import os
 import sys

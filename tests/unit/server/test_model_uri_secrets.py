@@ -1,7 +1,5 @@
 """A password in an address never appears in a message."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

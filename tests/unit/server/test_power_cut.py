@@ -1,7 +1,5 @@
 """Saved state survives a power cut, which loses all content and names that were not fsynced."""
 
-from __future__ import annotations
-
 import json
 import os
 import stat

@@ -1,7 +1,5 @@
 """Nothing of a round is seen before it is published, and then everything in one step."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A silo learns why its update was refused, even if the refusal closes the round."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any

@@ -1,7 +1,5 @@
 """An update that waits to be decoded counts as it was sent, however often its silo loses patience and repeats it."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Devices that are sent away come back no faster than the server can admit them."""
 
-from __future__ import annotations
-
 import heapq
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """What a job that goes on takes back: its closing round, or an evaluation that has failed."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A round's record survives a restart as it was."""
 
-from __future__ import annotations
-
 import json
 
 from hypothesis import given

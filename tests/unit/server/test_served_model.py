@@ -1,7 +1,5 @@
 """In buffered mode, silos still train on the previous model while the next one is published."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 

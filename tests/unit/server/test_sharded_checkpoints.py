@@ -1,7 +1,5 @@
 """A job starts from a checkpoint in several files, or from a Hugging Face model's folder."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

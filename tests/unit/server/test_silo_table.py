@@ -1,7 +1,5 @@
 """What the server says about each listed silo, while the job runs and at its end."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

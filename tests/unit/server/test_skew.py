@@ -1,7 +1,5 @@
 """Hello of older and newer clients: served in the newest version that both sides speak, or told why not."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math

@@ -1,7 +1,5 @@
 """Which upload is ended to make room for waiting ones, and how many updates then arrive. Time is virtual."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

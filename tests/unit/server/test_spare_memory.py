@@ -1,7 +1,5 @@
 """A server receives as many updates at a time as its memory limit leaves room for, and the dry run says so."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The encrypted spool: what is on the disk, until when, and what a fault of the disk costs."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import AsyncIterator, Iterator

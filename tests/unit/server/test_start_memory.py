@@ -1,7 +1,5 @@
 """How much memory and disk a server needs to start, and to start again. NumPy reports its arrays to tracemalloc."""
 
-from __future__ import annotations
-
 import tracemalloc
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Where the first model comes from, and what is said when there is none."""
 
-from __future__ import annotations
-
 import json
 import re
 import struct

@@ -1,7 +1,5 @@
 """Our model files are standard safetensors, and carry the layout."""
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """A trace shows a round's steps in order, and names no participant."""
 
-from __future__ import annotations
-
 import io
 import json
 import sys

@@ -1,7 +1,5 @@
 """How many updates the server receives at a time, and that they stay within its memory."""
 
-from __future__ import annotations
-
 import asyncio
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The bytes of an interrupted upload are kept only so that its silo can continue it."""
 
-from __future__ import annotations
-
 import asyncio
 
 import numpy as np

@@ -1,7 +1,5 @@
 """A job, rounds, a view and a publication to try things on."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable
 from pathlib import Path

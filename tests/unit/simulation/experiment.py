@@ -1,7 +1,5 @@
 """A job in a folder whose results can be computed by hand: each round moves the one weight by ``step``."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Reads a simulation's history, and has the settings that several tests vary."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A simulated job with a preparation, and its tables."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Silos with quadratic losses, whose descent can be worked out by hand."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from umbel.job import FederatedJob, Silo, Strategy

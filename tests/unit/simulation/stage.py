@@ -1,7 +1,5 @@
 """The synthetic example, simulated in this process with a few changes."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A virtual client that keeps state."""
 
-from __future__ import annotations
-
 ALL = {"population": 12}  # each client trains in every round
 
 

@@ -1,7 +1,5 @@
 """The same model trained on all data in one place, and by every client alone."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

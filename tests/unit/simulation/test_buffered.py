@@ -1,7 +1,5 @@
 """Buffered mode in simulations: FedBuff against its formula, and what it gains with slow clients."""
 
-from __future__ import annotations
-
 import heapq
 import math
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Each virtual client has attributes of its own, whatever the user's class looks like."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

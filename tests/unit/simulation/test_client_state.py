@@ -1,7 +1,5 @@
 """What a virtual client keeps between calls, and what a simulation keeps of its run."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A client that draws random numbers while it counts its examples gets those of a real silo."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

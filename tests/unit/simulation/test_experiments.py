@@ -1,7 +1,5 @@
 """What researchers do around a simulation: data paths, edits in a notebook, loops over seeds, and failures."""
 
-from __future__ import annotations
-
 import importlib
 import subprocess
 import sys

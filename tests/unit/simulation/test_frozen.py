@@ -1,7 +1,5 @@
 """A simulated model says which frozen weights it was trained with, as a real one does."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """spec.results.compareWith in a simulation, and in all that shows its result."""
 
-from __future__ import annotations
-
 import csv
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Strategies that look at single updates, against references that are computed in another way."""
 
-from __future__ import annotations
-
 from itertools import combinations
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """What a user sees of spec.evaluation.initial."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A released number says which silos it was measured on, and is that of the model in the file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Algorithms that keep something for each client, against references that are computed in another way."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

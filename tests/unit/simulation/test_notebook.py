@@ -1,7 +1,5 @@
 """`umbel.simulate` and `umbel.run`, as a notebook calls them, up to where processes start."""
 
-from __future__ import annotations
-
 import gc
 import importlib
 import re

@@ -1,7 +1,5 @@
 """Some cells of the table of outcomes, on the digits with one seed. Each compares a model's quality with FedAvg's."""
 
-from __future__ import annotations
-
 import functools
 import sys
 from collections.abc import Callable, Iterator

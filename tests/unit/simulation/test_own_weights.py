@@ -1,7 +1,5 @@
 """A job or a site gives each silo a weight of its own. tests/reference pairs it with the other settings."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from dataclasses import replace

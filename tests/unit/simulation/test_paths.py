@@ -1,7 +1,5 @@
 """Clients that train one by one and clients that train together give the same updates."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import numpy as np

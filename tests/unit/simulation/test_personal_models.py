@@ -1,7 +1,5 @@
 """A simulation selects the silos that a server would, and leaves named clients the models that they evaluated."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A plain number is published only if it is a mean over examples."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A simulated job with a pool selects its devices as a server does."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from itertools import pairwise
 from pathlib import Path

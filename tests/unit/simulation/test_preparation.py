@@ -1,7 +1,5 @@
 """spec.prepare: its results equal scikit-learn's for the pooled rows, reach the code, and stay with the model."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Results by silo and test silos, in simulations of jobs whose answers can be worked out by hand."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

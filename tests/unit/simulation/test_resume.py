@@ -1,7 +1,5 @@
 """A simulation that is interrupted and resumed gives the files of one that was not."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 from collections.abc import Iterator

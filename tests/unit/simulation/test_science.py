@@ -1,7 +1,5 @@
 """The benchmark `science` with one seed and few rounds, which show the direction of each result but not its size."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The settings of a simulation, and their error messages of one line."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Whole simulations: their results, their reproducibility, slow clients and faults."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What a study needs of a simulation: the local models, the kept model, and a word about metrics that are missing."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

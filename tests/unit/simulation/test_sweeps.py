@@ -1,7 +1,5 @@
 """`umbel.compare`: sweeps over values, and metrics that are measured on the same clients."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Simulated clients of a torch script share a module, and nothing else."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

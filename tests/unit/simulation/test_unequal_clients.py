@@ -1,7 +1,5 @@
 """Clients that differ: in their metrics, from a central test set, in their work, and by having no examples."""
 
-from __future__ import annotations
-
 import statistics
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Simulations in several processes give the same files as in one."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

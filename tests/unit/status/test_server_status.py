@@ -1,7 +1,5 @@
 """A server's status on its way from the server to the hub and the console, also between releases."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from typing import Any

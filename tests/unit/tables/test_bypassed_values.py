@@ -1,7 +1,5 @@
 """A job that scales a feature fails if its code ignores the site's conversion of that feature."""
 
-from __future__ import annotations
-
 import pytest
 
 import umbel

@@ -1,7 +1,5 @@
 """Stray cells, value labels and date formats, as the centers of a study export them."""
 
-from __future__ import annotations
-
 import datetime
 
 import pandas as pd

@@ -1,7 +1,5 @@
 """Dates as registries, SAS and databases export them, and in a format that the site states."""
 
-from __future__ import annotations
-
 import datetime
 
 import pandas as pd

@@ -1,7 +1,5 @@
 """A cell's value depends on the file, and not on the other columns of the job."""
 
-from __future__ import annotations
-
 import itertools
 import random
 

@@ -1,7 +1,5 @@
 """``umbel run --dry-run`` reads a silo's table with the settings that the run would use."""
 
-from __future__ import annotations
-
 import pytest
 
 from umbel.cli.main import run

@@ -1,7 +1,5 @@
 """A table gives the same values in every form in which people save it."""
 
-from __future__ import annotations
-
 import csv
 import gzip
 import io

@@ -1,7 +1,5 @@
 """The days of timestamps that have a zone, and of those at the ends of the calendar."""
 
-from __future__ import annotations
-
 from datetime import UTC, date, datetime
 from zoneinfo import ZoneInfo
 

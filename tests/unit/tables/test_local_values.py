@@ -1,7 +1,5 @@
 """A site maps its own codes and units to those of the study."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from pydantic import ValidationError

@@ -1,7 +1,5 @@
 """Files as people send them: zipped, with a stray cell, with totals at the top, or with a comma in an unused column."""
 
-from __future__ import annotations
-
 import csv
 import random
 import zipfile

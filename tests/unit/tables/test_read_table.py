@@ -1,7 +1,5 @@
 """Clients and programs read their table as an analysis does."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pandas as pd

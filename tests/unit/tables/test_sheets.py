@@ -1,7 +1,5 @@
 """Far cells, errors and formulas in workbooks. Values are compared with what calamine reads from the file."""
 
-from __future__ import annotations
-
 import datetime
 import re
 import tracemalloc

@@ -1,7 +1,5 @@
 """Statistics, subtotals and notes among the records. pandas computes the statistics."""
 
-from __future__ import annotations
-
 import numpy as np
 import pandas as pd
 import pytest

@@ -1,7 +1,5 @@
 """`umbel table` shows how a table is read."""
 
-from __future__ import annotations
-
 import json
 from datetime import date
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A faulty table gets one message in the silo. The hub gets a reason, and nothing from the file."""
 
-from __future__ import annotations
-
 import gzip
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Files whose cells have types give the same columns as a CSV file would."""
 
-from __future__ import annotations
-
 import datetime
 import sys
 

@@ -1,7 +1,5 @@
 """Writes workbooks in each format that Umbel reads."""
 
-from __future__ import annotations
-
 import datetime
 import struct
 import zipfile

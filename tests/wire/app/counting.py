@@ -1,7 +1,5 @@
 """A client for devices, which have no names that mean anything: each adds 1."""
 
-from __future__ import annotations
-
 import numpy as np
 
 import umbel

@@ -1,7 +1,5 @@
 """The smallest client with tensors of every kind: trained floats, a buffer, integers, and a private head."""
 
-from __future__ import annotations
-
 import numpy as np
 
 import umbel

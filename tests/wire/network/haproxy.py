@@ -1,7 +1,5 @@
 """A real HAProxy on loopback."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import socket

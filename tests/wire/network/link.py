@@ -1,7 +1,5 @@
 """One silo's link to the server: a relay on loopback, to which the events of real networks happen."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -1,7 +1,5 @@
 """Shortens the times after which the transports notice a lost peer. As a program, it is `umbel` with these times."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 

@@ -4,8 +4,6 @@ Each transport has one job of one round, with a real server. Each cell of the ta
 client and a link of its own. The client speaks no HTTP/2, so HAProxy translates for it, on its side of the link.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -3,8 +3,6 @@
 ``toy://silo-1@place`` says who dials where. Everything crosses as bytes, and `RECORD` keeps them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing

@@ -1,7 +1,5 @@
 """Starts the cluster, and lets a test add, drain and kill its nodes."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Runs one container as a process. This machine's programs and this checkout stand in for every image."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

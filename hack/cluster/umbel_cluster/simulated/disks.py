@@ -1,7 +1,5 @@
 """Stands in for a cloud's CSI driver. A disk is a folder, and Kubernetes' own controller decides where it attaches."""
 
-from __future__ import annotations
-
 from umbel_cluster.rest import Client
 from umbel_cluster.volumes import CLAIMS, VOLUMES
 

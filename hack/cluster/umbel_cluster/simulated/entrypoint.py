@@ -4,8 +4,6 @@ It runs without site-packages, in new mount and process namespaces. Its argument
 `root`, `mounts`, `command`, `environment` and `directory`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

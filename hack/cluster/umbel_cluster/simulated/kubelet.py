@@ -1,7 +1,5 @@
 """One loop that stands in for the kubelets of all nodes."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import threading

@@ -1,7 +1,5 @@
 """The life of one pod on a simulated node: mounts its volumes, runs its containers, and reports its status."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import time

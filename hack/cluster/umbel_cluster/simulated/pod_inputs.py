@@ -1,7 +1,5 @@
 """Reads what a pod's containers get from the API server: the files of their volumes, and their variables."""
 
-from __future__ import annotations
-
 from base64 import b64decode
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Stands in for kube-proxy and DNS. Services have loopback addresses, so a pod listens at its Service's address."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 Commands use the WebSocket protocol that Umbel speaks. `kubectl exec` needs SPDY, and does not work.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

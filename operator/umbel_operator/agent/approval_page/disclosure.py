@@ -1,7 +1,5 @@
 """Says what leaves a silo under a job's terms, what protects it, and what does not. Pure."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping
 

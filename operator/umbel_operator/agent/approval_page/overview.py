@@ -1,8 +1,6 @@
 """The beginning and the end of a summary, for a reader who is new to Umbel: the job in a few lines, and the words that
 the page uses. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from umbel.privacy.terms import JobTerms

@@ -1,7 +1,5 @@
 """The elements of a job summary, and their rendering as text and as a web page. Pure."""
 
-from __future__ import annotations
-
 import html
 import textwrap
 from collections.abc import Iterator, Sequence

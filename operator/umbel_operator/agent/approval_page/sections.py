@@ -4,8 +4,6 @@ Every statement follows from the request, its terms and the site file, which are
 A promise that only the hub can keep is marked as such.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ agent, and no client starts before its entries are stored. The administrator's a
 over any series, and so does an approval in the site file.
 """
 
-from __future__ import annotations
-
 import datetime
 from collections.abc import Iterable, Sequence
 

@@ -1,7 +1,5 @@
 """Describes for the administrator what an approval covers, beyond the request's row in the table. Pure."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator
 from dataclasses import asdict

@@ -1,7 +1,5 @@
 """Hands requests for approval to the silo's administrator, and the answers to the workers."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection
 from dataclasses import replace

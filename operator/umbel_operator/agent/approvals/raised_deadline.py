@@ -6,8 +6,6 @@ counts by the silo's own clock from the client's first start here, because the h
 count it leaves out suspensions, which the record has for that purpose.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from itertools import pairwise
 

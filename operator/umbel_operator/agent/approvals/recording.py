@@ -1,7 +1,5 @@
 """Writes the administrator's decisions into the audit record, for the agent and for `umbel agent uninstall`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from umbel_operator.agent.audit import entries

@@ -3,8 +3,6 @@
 A request that has changed since it was shown cannot be approved by name.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tells the administrator what approving a job takes from a dataset's privacy budget. Pure."""
 
-from __future__ import annotations
-
 from umbel_operator.agent.decisions import terms as job_terms
 from umbel_operator.agent.decisions.ledger import Grants, ledger_name, rounded_up
 from umbel_operator.agent.privacy.granting import job_key

@@ -1,7 +1,5 @@
 """The images that a person in this silo has approved or denied. Pure."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence

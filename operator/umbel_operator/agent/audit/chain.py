@@ -5,8 +5,6 @@ The record consists of numbered parts, and each part of JSON lines. An entry has
 So an entry cannot be changed or removed without changing every later hash.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Mapping

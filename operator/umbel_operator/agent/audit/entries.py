@@ -4,8 +4,6 @@ Each entry has a subject, such as one client or one debit. It is stored only if 
 that subject, so that neither a reconcile nor a restart repeats anything.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any

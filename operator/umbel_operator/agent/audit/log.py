@@ -1,8 +1,6 @@
 """The audit log: every decision and its reason as JSON lines, for a log collector. The permanent record is in
 `chain`."""
 
-from __future__ import annotations
-
 import datetime
 import json
 import os

@@ -1,7 +1,5 @@
 """What the agent needs from a backend, which runs the clients."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from typing import Protocol
 

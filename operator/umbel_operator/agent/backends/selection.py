@@ -1,7 +1,5 @@
 """Makes the backend that ``umbel agent run`` names."""
 
-from __future__ import annotations
-
 import functools
 import os
 from collections.abc import AsyncIterator, Iterator, Mapping

@@ -1,8 +1,6 @@
 """Finds what a container has beyond what Umbel has asked for: from the engine, its configuration, or the site's
 ``options``. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Compares what the probe has seen with what Umbel has asked of the engine. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import PurePosixPath

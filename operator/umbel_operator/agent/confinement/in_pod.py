@@ -1,7 +1,5 @@
 """The init container that keeps a client's pod from starting while it could change its dataset. Pure."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Mapping
 from typing import Any

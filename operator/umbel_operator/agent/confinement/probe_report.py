@@ -1,7 +1,5 @@
 """How the probe is started, and what it answers."""
 
-from __future__ import annotations
-
 import inspect
 import json
 from typing import Literal

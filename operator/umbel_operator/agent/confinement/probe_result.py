@@ -1,7 +1,5 @@
 """The latest findings of each dataset, and all those of each job, in `confinement/` of the agent's state directory."""
 
-from __future__ import annotations
-
 import contextlib
 import datetime
 import os

@@ -1,7 +1,5 @@
 """What a client asks of a batch scheduler or of a pod: its tasks, what each task gets, and the total. Pure."""
 
-from __future__ import annotations
-
 import math
 import re
 from dataclasses import dataclass

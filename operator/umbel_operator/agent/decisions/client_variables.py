@@ -3,8 +3,6 @@
 They are not command-line options, because the `umbel` of an older image would refuse an option that it does not know.
 """
 
-from __future__ import annotations
-
 from umbel.common.contracts import table_environment
 from umbel.common.contracts.client_pause import PAUSE_VARIABLE
 from umbel.common.contracts.continued_job import JOB_VARIABLE, STATE_VARIABLE

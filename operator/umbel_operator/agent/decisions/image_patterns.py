@@ -3,8 +3,6 @@
 A pattern is run against a state machine for REPOSITORY@sha256:DIGEST, so that wildcards may stand anywhere.
 """
 
-from __future__ import annotations
-
 import re
 import string
 from fnmatch import fnmatchcase

@@ -1,7 +1,5 @@
 """A silo's membership of a hub: what the agent stores, and when a join bundle is used. Pure."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict, dataclass, replace
 

@@ -4,8 +4,6 @@ A ledger adds up Rényi costs at one order, which is fixed when it is opened. So
 chosen after the results of earlier ones.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 

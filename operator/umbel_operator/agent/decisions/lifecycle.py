@@ -1,7 +1,5 @@
 """Decides whether a client is to run, and whether its final model has been kept. Pure."""
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Lists what a site file leaves open, so that its administrator knows what the hub may choose. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

@@ -7,8 +7,6 @@
 Each step depends only on stored state, so neither a restart nor a missed event can lose a wake-up.
 """
 
-from __future__ import annotations
-
 from umbel.status import reasons
 from umbel_operator.agent.values.federatedclient import FederatedClient
 from umbel_operator.agent.values.managed_client import Diagnosis, not_ready

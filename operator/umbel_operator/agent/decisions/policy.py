@@ -3,8 +3,6 @@
 Only the site file and the silo's administrator decide. The hub is told a reason and nothing else.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Iterable

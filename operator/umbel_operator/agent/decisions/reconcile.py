@@ -22,8 +22,6 @@ It promises:
 - The status is written only when it has changed.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable, Mapping
 from dataclasses import replace

@@ -1,8 +1,6 @@
 """The resources that a client gets: those that the job asks for, else the site's defaults, and never more than its
 ceilings. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from umbel_operator.agent.settings.site import Pods

@@ -1,7 +1,5 @@
 """Finds out which servers the silo's clients may reach through the outlet. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any

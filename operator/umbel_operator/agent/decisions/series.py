@@ -4,8 +4,6 @@ A series is made from the request of its first job. It covers a later request th
 job's name and the values that the administrator has listed. So a field that a later release adds is fixed by default.
 """
 
-from __future__ import annotations
-
 import datetime
 import json
 import re

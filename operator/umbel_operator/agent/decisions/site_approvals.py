@@ -5,8 +5,6 @@ that existed when it was made, so that a hub cannot return to a rejected version
 An overridden entry stays overridden when another version is approved.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 from umbel_operator.agent.settings.site import SiteFile

@@ -1,7 +1,5 @@
 """Checks a job's terms, which come from the hub, against its FederatedClient and the site file. Pure."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterator, Mapping
 

@@ -4,8 +4,6 @@ The job's own time limit is set by the hub. This one uses the silo's clock. It s
 here, and does not stop while the client is suspended or waits for its next start.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 from umbel.status import reasons

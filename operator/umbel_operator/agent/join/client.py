@@ -1,7 +1,5 @@
 """Calls the hub's join service. The agent trusts only the CAs in its bundle for these calls."""
 
-from __future__ import annotations
-
 import contextlib
 import email.utils
 import json

@@ -1,7 +1,5 @@
 """The silo's access to the hub: a kubeconfig whose token lives for a day and is renewed after half of that."""
 
-from __future__ import annotations
-
 import base64
 import json
 import tempfile

@@ -4,8 +4,6 @@ A silo that was added by hand has a kubeconfig. A silo that was invited joins wi
 uses what the hub has given it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """The access of a silo that has joined. The join service renews it, or says that the silo was removed."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 

@@ -5,8 +5,6 @@ tries the bundle, and keeps its membership unless the hub accepts. A silo may be
 stolen, so its clients get new keys too. Their state is kept.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -5,8 +5,6 @@ The agent watches the silo's FederatedClients at the hub, and what its backend r
 into a Lease, and renews its token for the hub. The clients go on while the agent is stopped.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

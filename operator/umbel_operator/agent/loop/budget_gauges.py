@@ -1,8 +1,6 @@
 """Keeps the agent's metrics of privacy budgets up to date. The ledgers are read regularly, because the administrator's
 commands and other agents of the silo write them too."""
 
-from __future__ import annotations
-
 import asyncio
 
 from umbel_operator import kube

@@ -8,8 +8,6 @@ The policy, the administrator's answer or series, the time limit and the ledger 
 - Each job that was allowed gets an entry for its end, and no decision is recorded after the end.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 from umbel.status import reasons

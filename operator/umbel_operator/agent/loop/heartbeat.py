@@ -4,8 +4,6 @@ A silo has one agent, because two would replace each other's certificates. The o
 Lease. The other notices this at its next heartbeat, and waits until the Lease is free.
 """
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 import json

@@ -4,8 +4,6 @@ A process or a Slurm job leaves its counts in a file. A pod's volume is out of t
 lets nobody in, so the agent takes the same lines from the pod's log, and keeps nothing else of it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -1,8 +1,6 @@
 """The agent's metrics, for the silo that runs it. They are sums over all clients and name no job, client or host.
 The names of datasets come from the site file, so the hub cannot add series."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -5,8 +5,6 @@ stored in the silo, which exist if the administrator approves clients. So a deni
 although the hub is unreachable.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -4,8 +4,6 @@ The loop waits until a watch reports a change, until the administrator answers, 
 something.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

@@ -3,8 +3,6 @@
 The route to the hub is checked in the same steps for every backend. Only the resources of the clients differ.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import datetime

@@ -1,7 +1,5 @@
 """Starts a container as a job would get it, only to probe it, for `umbel agent check`."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from fnmatch import fnmatchcase

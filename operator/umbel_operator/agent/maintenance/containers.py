@@ -1,7 +1,5 @@
 """Checks that the user of containers on the agent's machine can read the datasets. That needs no image."""
 
-from __future__ import annotations
-
 import os
 import stat
 import sys

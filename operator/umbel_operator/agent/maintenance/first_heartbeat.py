@@ -1,7 +1,5 @@
 """Waits until the hub has received a heartbeat from an agent that was just started on this machine."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import datetime

@@ -1,7 +1,5 @@
 """Finds and removes what `umbel agent service` has written on this machine."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pwd

@@ -1,7 +1,5 @@
 """Keeps an agent running after its user has logged out, with a systemd user unit or a line in the crontab."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import shlex

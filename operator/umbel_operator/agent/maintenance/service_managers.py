@@ -1,7 +1,5 @@
 """Starts and stops the agent's service, with the user's systemd or with cron."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import shutil

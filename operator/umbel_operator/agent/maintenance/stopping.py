@@ -3,8 +3,6 @@
 Each function returns what still runs at its ``deadline``, a time of the monotonic clock.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Removes what an agent has made in its silo before the agent itself is removed. Retained state stays."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

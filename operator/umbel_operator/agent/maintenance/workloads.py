@@ -1,7 +1,5 @@
 """What the administrator's commands do with a silo's clients and trials, on a machine or in a cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from http import HTTPStatus

@@ -1,7 +1,5 @@
 """Finds the server's name in the first bytes of a TLS connection (RFC 8446, 4.1.2; RFC 6066, 3). Pure."""
 
-from __future__ import annotations
-
 from umbel.errors import UmbelError
 
 MOST_BYTES = 1 << 14  # maximal length of a ClientHello with the headers of its records

@@ -4,8 +4,6 @@ A client's NetworkPolicy lets it connect to the outlet alone. The outlet knows a
 tunnels only to the server of that pod's job.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

@@ -5,8 +5,6 @@ server's name in the first message. `routes` says who may use the name. The conn
 if the silo uses one, and otherwise to the server's address.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -4,8 +4,6 @@ It reads the clients' servers and the silo's key from the state directory, so it
 wants another outlet, or when its agent has ended and no client needs it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

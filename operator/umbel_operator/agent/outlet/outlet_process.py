@@ -11,8 +11,6 @@ outlet.lock   locked by the outlet that runs, and contains its token
 relay.port    its port, which the next outlet takes too, so that running clients find it
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import fcntl

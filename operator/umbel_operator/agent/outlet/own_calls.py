@@ -3,8 +3,6 @@
 Their HTTP clients know how to use a proxy, so the agent runs one on loopback. Only this process knows its password.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

@@ -1,7 +1,5 @@
 """Says what spec.results.compareWith sends, for `pending` and the page for a data owner. Pure."""
 
-from __future__ import annotations
-
 from umbel.common.contracts.gain_baselines import ALONE, BEST_ALONE, INITIAL, count_needed_silos
 from umbel.privacy.terms import JobTerms
 

@@ -4,8 +4,6 @@ The client counts in its state what it has released. With a new state it would c
 only one state.
 """
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass, replace
 

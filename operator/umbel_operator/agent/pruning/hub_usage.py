@@ -4,8 +4,6 @@ The silo's own records cannot tell: the agent may be down, and uninstalling it a
 retained. If only the agent's pod reaches the hub, this module runs there as a program, and prints the answer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from pathlib import Path

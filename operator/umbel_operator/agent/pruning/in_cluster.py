@@ -1,7 +1,5 @@
 """Finds the state volumes that deleted jobs have left in a silo's namespace."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 

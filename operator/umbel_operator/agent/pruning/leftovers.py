@@ -1,7 +1,5 @@
 """Decides which job state and which images a silo no longer needs."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 A silo's copy is the only one with its private parameters, so the hub's copy cannot replace it.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """Finds the folders and images that deleted jobs have left on a machine or a Slurm cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

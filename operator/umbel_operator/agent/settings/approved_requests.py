@@ -1,7 +1,5 @@
 """The entries of `policy.approvedRequests`: approvals that are written in the site file."""
 
-from __future__ import annotations
-
 import re
 from typing import Annotated
 

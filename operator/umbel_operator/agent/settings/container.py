@@ -1,7 +1,5 @@
 """The section `process.container` of the site file: the engine that runs a job's image on the agent's machine."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Annotated

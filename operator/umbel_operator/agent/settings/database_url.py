@@ -1,7 +1,5 @@
 """Takes the URL of a database apart, as far as the site file's check and the query's program both need to. Pure."""
 
-from __future__ import annotations
-
 import re
 from urllib.parse import unquote_plus
 

@@ -1,7 +1,5 @@
 """The site file's section ``eligibility``. The agent only hands it to each client, which decides by it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from umbel.client.eligibility.rules import Rules

@@ -1,7 +1,5 @@
 """The container engines that a site file may name, and what its options for them mean. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from pathlib import PurePosixPath

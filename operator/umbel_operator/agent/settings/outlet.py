@@ -1,7 +1,5 @@
 """The section `slurm.relay` of the site file: where the agent listens for the silo's clients."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from typing import Annotated

@@ -1,7 +1,5 @@
 """The site file's settings for privacy."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, Literal
 

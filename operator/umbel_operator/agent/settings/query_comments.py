@@ -4,8 +4,6 @@ Except after `|`, YAML joins the lines of a value. A comment like `-- frozen in 
 query, and takes its WHERE clause along.
 """
 
-from __future__ import annotations
-
 import re
 
 import yaml

@@ -1,7 +1,5 @@
 """The options of `sbatch` that a site file may add. Others are refused. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

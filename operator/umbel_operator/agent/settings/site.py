@@ -1,7 +1,5 @@
 """The site file: what a silo's administrator allows, and what its cluster needs. Unknown keys are errors."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Annotated, Any, Literal

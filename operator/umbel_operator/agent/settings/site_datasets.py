@@ -1,7 +1,5 @@
 """The section `datasets` of the site file: where a dataset is, who may use it, and what its clients get to read it."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Types of values that several sections of the site file use."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from typing import Annotated

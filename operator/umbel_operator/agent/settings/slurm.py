@@ -1,7 +1,5 @@
 """The section `slurm` of the site file: how clients run as jobs of a batch scheduler."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Annotated

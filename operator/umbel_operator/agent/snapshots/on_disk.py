@@ -7,8 +7,6 @@ snapshot/           in the folder of a client or a trial
   snapshot.parquet  or snapshot.csv
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import json

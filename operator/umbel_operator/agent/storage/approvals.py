@@ -6,8 +6,6 @@ Two more texts are stored with these documents, as `values.unrecorded` explains:
 and the decisions that wait for a receipt with the answers and the series.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Keeps the parts of the audit record beside the ledgers: as files in a folder, or as one Secret for each part."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from http import HTTPStatus

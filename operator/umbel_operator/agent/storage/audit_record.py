@@ -1,7 +1,5 @@
 """Appends entries to the audit record. Nothing that is stored is ever changed or removed."""
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """Finds the silo's `commonLabels` for a command that runs outside the chart's pods."""
 
-from __future__ import annotations
-
 from umbel_operator import kube
 from umbel_operator.api import common_labels, names
 

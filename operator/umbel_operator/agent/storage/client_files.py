@@ -1,7 +1,5 @@
 """Reads what a job's client has left in the silo: its log, its state, and the files that the job's code has saved."""
 
-from __future__ import annotations
-
 import inspect
 import os
 import shutil

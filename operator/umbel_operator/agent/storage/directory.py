@@ -26,8 +26,6 @@
     client.log
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -4,8 +4,6 @@ image-files/<hash>.name   the image's name, written before the pull
 image-files/<hash>.sif    the image, once it is complete
 """
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import dataclass
 from pathlib import Path

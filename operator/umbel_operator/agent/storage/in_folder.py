@@ -1,7 +1,5 @@
 """A silo's storage on one machine or with Slurm: the agent's state directory."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

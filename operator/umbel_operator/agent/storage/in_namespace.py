@@ -1,7 +1,5 @@
 """A silo's storage in a cluster: the ConfigMaps, Secrets and claims of the agent's namespace."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -8,8 +8,6 @@ A process loses its POSIX lock when it closes any descriptor of that file. So th
 `flock` is held.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

@@ -1,7 +1,5 @@
 """Stores an agent's membership in a file that only its owner can read, or in a Secret of its namespace."""
 
-from __future__ import annotations
-
 import base64
 from pathlib import Path
 from typing import Protocol

@@ -1,7 +1,5 @@
 """Chooses a silo's storage, for its agent and for its administrator's commands."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path

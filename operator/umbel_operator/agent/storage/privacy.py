@@ -1,7 +1,5 @@
 """Keeps the agent's signing key and its `Grants` outside every client's state: in a folder, or in a Secret."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 from collections.abc import Callable, Mapping

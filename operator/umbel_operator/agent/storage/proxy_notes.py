@@ -1,7 +1,5 @@
 """The two kinds of `SharedNotes` about the proxy's password. A fault here never keeps a silo from connecting."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from base64 import b64decode, b64encode

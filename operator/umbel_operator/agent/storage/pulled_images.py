@@ -1,7 +1,5 @@
 """Records which images the agent has pulled, so that `umbel agent prune` removes no others."""
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The pods with which the administrator's commands read a volume of the silo, and what confines them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from umbel_operator import kube

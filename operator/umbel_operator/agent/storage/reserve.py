@@ -4,8 +4,6 @@ The space is held by spare files. On a full disk, one of them is overwritten and
 not do, because whatever has filled the disk could take that room first.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import shutil

@@ -4,8 +4,6 @@ The agent checks everything that a job's terms specify. Only the client can read
 data's digest.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from pydantic import BaseModel, TypeAdapter

@@ -1,7 +1,5 @@
 """Everything that a silo stores, behind one interface. `in_folder` and `in_namespace` implement it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

@@ -4,8 +4,6 @@ Each model is stored under its trial's name, and these names sort by time. An ea
 model is complete, so a failed trial loses no model.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Keeps the metrics of the silo's latest full local training for each job name, separately from any job's state."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from pydantic import BaseModel

@@ -4,8 +4,6 @@ trials/<name>/      like a client's folder; the names sort by the time at which 
 trials/<name>.lock  locked by the command that runs the trial. It counts as a client meanwhile, also while it waits.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shutil

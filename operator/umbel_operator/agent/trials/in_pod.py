@@ -1,7 +1,5 @@
 """Runs a trial as a pod that may make no connection, with the administrator's own rights in the silo's cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Mapping

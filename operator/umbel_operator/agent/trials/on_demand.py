@@ -1,7 +1,5 @@
 """Snapshots in the administrator's commands: `try` and `check` take one, `deny` and `uninstall` remove it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import secrets

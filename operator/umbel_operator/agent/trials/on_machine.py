@@ -1,7 +1,5 @@
 """Runs a trial on the agent's own machine: in a container without a network, or as a plain process."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

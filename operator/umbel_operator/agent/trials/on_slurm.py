@@ -1,7 +1,5 @@
 """Runs a trial as a Slurm job, with the options and the environment of a client's job."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

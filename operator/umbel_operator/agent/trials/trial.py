@@ -3,8 +3,6 @@
 All backends (process, container, pod and Slurm) take the same `Trial`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace

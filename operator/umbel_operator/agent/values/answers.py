@@ -1,7 +1,5 @@
 """The answers of a silo's administrator. Each is bound to a request as the administrator saw it. Pure."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass, fields, replace

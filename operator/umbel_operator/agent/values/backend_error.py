@@ -1,7 +1,5 @@
 """The error of a backend or a store, in a form that may be reported to the hub."""
 
-from __future__ import annotations
-
 from umbel.errors import UmbelError
 
 TROUBLE_SECONDS = 20.0

@@ -1,7 +1,5 @@
 """The records in a client's folder. An agent that has just started knows nothing else about its clients. Pure."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """A FederatedClient as the agent reads it from the hub."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from fnmatch import fnmatchcase

@@ -1,8 +1,6 @@
 """A silo's key and certificate for one job. The key is made in the silo and never leaves it; the hub signs a
 request."""
 
-from __future__ import annotations
-
 import datetime
 
 from cryptography import x509

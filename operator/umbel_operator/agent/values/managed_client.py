@@ -1,7 +1,5 @@
 """What a backend knows about one client, and what it can be told to do with it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Protocol

@@ -1,7 +1,5 @@
 """The plan that results from a reconcile of one FederatedClient."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Makes text that comes from a hub or from a job safe to show. Pure."""
 
-from __future__ import annotations
-
 
 def printable(text: str) -> str:
     """Spells out characters that would control a terminal, or change the direction of the text around them."""

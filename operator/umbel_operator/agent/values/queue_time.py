@@ -1,7 +1,5 @@
 """Adds up how long a job's clients have waited in the silo's queue. None of this goes to the hub. Pure."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict, dataclass
 

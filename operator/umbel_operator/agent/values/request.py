@@ -1,7 +1,5 @@
 """A job's request to a silo. The administrator approves exactly this, and nothing else. Pure."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The request for a snapshot, and its outcome. Neither contains the password. Pure."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass

@@ -1,7 +1,5 @@
 """Where a client's snapshot stands, in every backend, and the ordinary dataset that it becomes. Pure."""
 
-from __future__ import annotations
-
 import secrets
 from dataclasses import dataclass, replace
 

@@ -5,8 +5,6 @@ decision beside the answers, where a later answer does not overwrite it. Once it
 key beside the requests, as a receipt. The next command then drops it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """``umbel agent``: the commands that a silo uses to take part in the jobs of a hub."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

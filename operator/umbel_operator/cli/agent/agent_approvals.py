@@ -1,8 +1,6 @@
 """The commands ``umbel agent pending``, ``approve`` and ``deny``, with which the silo's administrator answers
 requests."""
 
-from __future__ import annotations
-
 import datetime
 import secrets
 from collections.abc import Sequence

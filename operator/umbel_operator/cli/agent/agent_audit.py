@@ -1,7 +1,5 @@
 """``umbel agent audit``: lists, checks and exports the silo's audit record."""
 
-from __future__ import annotations
-
 import getpass
 import os
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """``umbel agent check``: finds out from the options which silo is meant, and prints what `maintenance.check` finds."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import os

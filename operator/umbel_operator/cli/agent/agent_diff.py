@@ -1,7 +1,5 @@
 """``umbel agent diff``: shows how a job's image differs from one that this silo has approved."""
 
-from __future__ import annotations
-
 import contextlib
 import posixpath
 from collections.abc import Iterator, Sequence

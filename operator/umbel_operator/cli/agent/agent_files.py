@@ -1,7 +1,5 @@
 """``umbel agent files``: the files that a job's code has saved in this silo, for its administrator."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import tempfile

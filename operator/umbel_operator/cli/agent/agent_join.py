@@ -1,7 +1,5 @@
 """``umbel agent join``: joins a hub with the bundle of an invitation, and can set up the silo around that."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """``umbel agent outlet``: the process that the silo's chart runs if the hub has an entrance."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

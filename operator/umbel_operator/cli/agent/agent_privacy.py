@@ -1,7 +1,5 @@
 """``umbel agent fingerprint`` and ``ledger``: the agent's key, and what jobs have spent of the datasets' budgets."""
 
-from __future__ import annotations
-
 import datetime
 import math
 import time

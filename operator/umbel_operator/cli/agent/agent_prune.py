@@ -1,7 +1,5 @@
 """``umbel agent prune``: frees the disk space that deleted jobs use in the silo."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """``umbel agent logs``, ``metrics`` and ``model``: what a job's client has left in the silo, for its administrator."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import re

@@ -1,7 +1,5 @@
 """``umbel agent series``, and the part of ``umbel agent approve`` that approves a series of jobs."""
 
-from __future__ import annotations
-
 import datetime
 import secrets
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """``umbel agent service``: keeps an agent running after its user has logged out."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -1,7 +1,5 @@
 """``umbel agent show``: describes a job for the data's owner, from its request or from a manifest."""
 
-from __future__ import annotations
-
 import datetime
 from dataclasses import replace
 from pathlib import Path

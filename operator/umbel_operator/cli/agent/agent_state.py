@@ -1,7 +1,5 @@
 """How the commands of a silo's administrator find what the agent stores: in a folder, or in the silo's cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """``umbel agent try``: runs this silo's part of a job alone, on its own data."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

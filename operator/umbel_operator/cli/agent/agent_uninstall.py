@@ -1,7 +1,5 @@
 """``umbel agent uninstall``, and the options that it shares with ``umbel agent check``."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """What ``umbel agent try`` does only for an analysis: checks the options, shows the result, and writes the report."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """What the probe has found, for ``umbel agent check`` and ``umbel agent show``."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Makes a command that withdraws approvals return only when their clients have ended."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 

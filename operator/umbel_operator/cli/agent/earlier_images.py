@@ -1,7 +1,5 @@
 """Finds the image that this silo has approved or denied before a job's, for `pending`, `show` and `diff`."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Sequence
 

@@ -1,7 +1,5 @@
 """Reads the stream of `file_sender`. On Kubernetes the job's own image makes it, so nothing in it is trusted."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

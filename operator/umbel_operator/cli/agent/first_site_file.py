@@ -1,7 +1,5 @@
 """The site file that ``umbel agent join --data`` writes for a silo on one machine."""
 
-from __future__ import annotations
-
 import math
 import os
 import secrets

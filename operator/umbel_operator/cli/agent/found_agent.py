@@ -5,8 +5,6 @@ site file in a ConfigMap. Of several agents, kubectl's current namespace chooses
 one is meant.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from dataclasses import dataclass

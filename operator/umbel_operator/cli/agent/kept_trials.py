@@ -1,7 +1,5 @@
 """What a whole trial leaves in the silo, for the administrator's commands: its metrics, and whether they fit a job."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Finds the job that an administrator names to `show` or `diff`: among the requests, or else in the audit record."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Sequence
 from dataclasses import dataclass, fields

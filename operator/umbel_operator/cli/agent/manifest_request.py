@@ -1,7 +1,5 @@
 """Reads a manifest as the request that a hub would make of this silo, for jobs that do not exist yet."""
 
-from __future__ import annotations
-
 import itertools
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What `umbel agent pending` shows of each request, and of each job that the site file refuses."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Self

@@ -1,7 +1,5 @@
 """Explains, for `pending` and `show`, why `policy.approvedRequests` does not have the expected effect on a request."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pydantic.alias_generators import to_camel

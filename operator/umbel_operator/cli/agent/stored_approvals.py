@@ -1,7 +1,5 @@
 """How the commands of a silo's administrator read requests, answers and series, and find the request that is meant."""
 
-from __future__ import annotations
-
 import datetime
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """What `umbel status --json` says of a job on a hub or of a local run."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Self

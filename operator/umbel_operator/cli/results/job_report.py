@@ -1,7 +1,5 @@
 """Makes the report of a job that ran in a cluster, from the history on its model volume."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

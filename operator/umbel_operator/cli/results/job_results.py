@@ -1,8 +1,6 @@
 """Copies the results of an analysis or a program from its volume. The journal beside them stays there, because its
 sums are not suppressed."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

@@ -4,8 +4,6 @@ It needs only the FederatedJob, which the job's author may read. Silos have writ
 reduced to printable characters.
 """
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Finds out whether the volume of an ended job was removed, so that no command advises fetching its results."""
 
-from __future__ import annotations
-
 from umbel_operator.api import names
 from umbel_operator.api.stored_status import read_status
 from umbel_operator.cli.results import volumes

@@ -1,7 +1,5 @@
 """``umbel model``: the models of the hub's jobs, their reports and logs, also of jobs that were deleted."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

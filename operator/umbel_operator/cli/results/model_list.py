@@ -1,7 +1,5 @@
 """What `umbel model list` shows of each model volume."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Self

@@ -1,7 +1,5 @@
 """Decides which model volumes `umbel model prune` removes. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """``umbel status``: one job on one screen, for its author."""
 
-from __future__ import annotations
-
 import math
 import time
 from functools import partial

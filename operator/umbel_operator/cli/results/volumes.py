@@ -1,7 +1,5 @@
 """Model volumes: finds them, and copies files from them."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import json

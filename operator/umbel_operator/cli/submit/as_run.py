@@ -1,7 +1,5 @@
 """Shows a job on a hub as `umbel run` shows a local one, and says what it waits for."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

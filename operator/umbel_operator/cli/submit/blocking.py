@@ -1,8 +1,6 @@
 """Calls the hub's API server for a caller that is not asynchronous, or that has an event loop of its own, as a notebook
 does."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars

@@ -1,7 +1,5 @@
 """Creates and deletes FederatedJobs for their authors."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 

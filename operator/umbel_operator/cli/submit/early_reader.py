@@ -5,8 +5,6 @@ server's pod is stopped or replaced, the reading pod is deleted at once, because
 that the next server needs. There is one attempt for each wait. Without it, the pod starts after the job's end.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -1,7 +1,5 @@
 """Copies what an ended job has left on its volume into the directory of a run, which then reads like a local one."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

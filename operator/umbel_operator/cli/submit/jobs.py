@@ -1,7 +1,5 @@
 """Creates, finds and follows FederatedJobs for `umbel submit`, `umbel.submit` and `umbel.attach`, as an author."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import time

@@ -1,7 +1,5 @@
 """Shows the progress of a job on a hub: as a bar in a terminal or a notebook, and else as a line for each change."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 

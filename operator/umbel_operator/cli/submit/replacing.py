@@ -1,7 +1,5 @@
 """Decides whether `umbel submit` may delete the job that has the new job's name, and replaces that job."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Mapping

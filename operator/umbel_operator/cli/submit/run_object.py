@@ -1,7 +1,5 @@
 """The object that `SubmittedJob.wait` returns. It imports the whole Python API, which `umbel submit` does not need."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from umbel.api import Run

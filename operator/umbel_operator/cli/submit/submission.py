@@ -1,7 +1,5 @@
 """Follows the job of `umbel submit` to its end, and fetches its results."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import time

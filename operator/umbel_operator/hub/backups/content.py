@@ -1,7 +1,5 @@
 """Reads the objects that a hub cannot make again by itself, and stores them as a file's content."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from pathlib import Path

@@ -4,8 +4,6 @@ The folder outlives its hub, and a rebuilt hub's schedule starts before anybody 
 its own backups, and a hub without silos adds none to those of a hub that had some.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Iterable, Iterator

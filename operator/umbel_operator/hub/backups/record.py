@@ -3,8 +3,6 @@
 The chart creates the ConfigMap along with the schedule. The operator only reads it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import json

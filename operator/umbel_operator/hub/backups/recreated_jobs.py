@@ -4,8 +4,6 @@ Such a job has a new uid, and the operator may have given it a server and an emp
 gives the job the backup's status. The FederatedJob itself stays, because Argo CD or Flux would only create it again.
 """
 
-from __future__ import annotations
-
 from umbel.job import FederatedJob, JobError, parse
 from umbel.manifest.changes import mutable_while_running
 from umbel.manifest.migration import migrate

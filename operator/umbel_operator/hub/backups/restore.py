@@ -5,8 +5,6 @@ status is restored. And it would give tokens to agents, which would then see a h
 remove their clients.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Finds the keys in a backup that were revoked after it was made. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Reads a CA from a PEM file: Umbel's own root, or a company's intermediate CA with its chain. Pure."""
 
-from __future__ import annotations
-
 import re
 
 from cryptography import x509

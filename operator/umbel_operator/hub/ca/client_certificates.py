@@ -1,7 +1,5 @@
 """The certificates of one job's FederatedClients, signed by the hub's CA when a silo asks for one."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from umbel.wire import pki

@@ -4,8 +4,6 @@ Its key is in a Secret of the hub's namespace. The CA signs the certificates of 
 operator's own.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ssl

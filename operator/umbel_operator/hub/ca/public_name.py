@@ -1,7 +1,5 @@
 """The public host name in a server's certificate, for HTTP libraries that can check only the host in their URL."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

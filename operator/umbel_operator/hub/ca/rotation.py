@@ -6,8 +6,6 @@ Then the old CA is removed. Each phase lasts longer than a certificate lives, so
 never meets one that it does not trust.
 """
 
-from __future__ import annotations
-
 import binascii
 from base64 import b64decode, b64encode
 from dataclasses import dataclass, replace

@@ -10,8 +10,6 @@ operator's memory. Therefore the cache
 - remembers until when a reconcile of the same state would change nothing, so that the loop can skip it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 

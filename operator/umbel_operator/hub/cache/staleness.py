@@ -5,8 +5,6 @@ has just written. Resource versions tell them apart: an object that was read or 
 because a watch reports that version or an older one.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from umbel_operator.hub.planning.requeue_intervals import ReadIntervals

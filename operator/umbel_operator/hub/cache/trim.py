@@ -4,8 +4,6 @@ The cache keeps the fields that a reconcile looks at, and a digest of the rest. 
 applied itself is kept with all its content until a reconcile has compared it with what the job needs.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import zlib

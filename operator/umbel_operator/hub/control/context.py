@@ -1,7 +1,5 @@
 """What the loops of all jobs share."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

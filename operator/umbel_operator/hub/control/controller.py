@@ -4,8 +4,6 @@
 server at the same time, but not how many wait for the status of their servers.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import time

@@ -4,8 +4,6 @@ An apply removes only fields that an earlier apply has written, and the API serv
 object as an update. So before such an object is changed, that record is rewritten as an apply.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -5,8 +5,6 @@ being deleted. So a FederatedClient that cannot be written or deleted fails only
 a growing pause.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Collection, Iterable

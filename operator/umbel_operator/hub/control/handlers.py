@@ -4,8 +4,6 @@ The handlers keep no state in the objects: a job carries a finalizer of the oper
 operator's own namespace does not even have that; see `jobs_without_finalizer`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The loops of all FederatedJobs. The hub's watches report changes here, and the loops that they concern are woken."""
 
-from __future__ import annotations
-
 import time
 
 from umbel_operator.api import names

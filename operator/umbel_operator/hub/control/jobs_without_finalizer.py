@@ -5,8 +5,6 @@ forever. kopf sets one for every daemon, so these loops are plain tasks. The pri
 waits for nothing: what it leaves is removed afterwards, or else by `orphans`.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from umbel_operator.api import names

@@ -4,8 +4,6 @@ kopf gives up for good after one answer 401, or after an error in a watch. It is
 all jobs go on meanwhile. `kopf.operator` is not used, because it would end everything else in this process, too.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import signal

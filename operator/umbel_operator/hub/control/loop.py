@@ -5,8 +5,6 @@ change, until time alone may change something, or until the job's server is to b
 repeated after a growing pause; no error ends the loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -4,8 +4,6 @@ They are left behind if somebody removes a job's finalizer while no operator run
 that was killed arrives after the next operator has cleaned up.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection
 

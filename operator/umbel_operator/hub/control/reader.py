@@ -4,8 +4,6 @@ Every object is read by its name, because the cost of that does not grow with th
 read; the rest is taken over from the state that was read before.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Container, Iterable, Mapping, Sequence

@@ -3,8 +3,6 @@
 An idle reading pod exits by itself. Its object would stay, however, and keep the model volume from being deleted.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from umbel_operator.api import names

@@ -1,7 +1,5 @@
 """Finds the node on which a server's pod has to run, because other pods have attached its claims there."""
 
-from __future__ import annotations
-
 import time
 
 from umbel_operator.api import names, placement

@@ -4,8 +4,6 @@ The queue is only in memory. A restarted operator builds it again: a job's rank 
 condition Admitted says whether it had its turn.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

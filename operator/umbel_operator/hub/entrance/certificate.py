@@ -1,7 +1,5 @@
 """Keeps a certificate of the hub's CA for the entrance's host name, for a hub whose platform provides none."""
 
-from __future__ import annotations
-
 import time
 from base64 import b64decode, b64encode
 from urllib.parse import urlsplit

@@ -3,8 +3,6 @@
 Watches feed it, so no caller causes a request to the API server, and open tunnels outlast a time without one.
 """
 
-from __future__ import annotations
-
 import contextlib
 
 from cryptography.hazmat.primitives.asymmetric import ec

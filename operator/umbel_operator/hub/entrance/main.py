@@ -1,7 +1,5 @@
 """The entrance's process. Replicas share nothing, so a silo may open each tunnel at any of them."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ssl

@@ -4,8 +4,6 @@ The entrance faces the internet, so it has no key of the federation and may chan
 is the TLS between a silo and the target, which authenticates both again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """The ConfigMap that says where silos join and which CAs they trust. `umbel silo invite` reads it."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,8 +1,6 @@
 """The join service's calls to the API server: they read invitations, register keys, request tokens and report
 misuse."""
 
-from __future__ import annotations
-
 import time
 from base64 import b64encode
 from dataclasses import replace

@@ -5,8 +5,6 @@ ends. The first agent that presents the token registers its public key in the Se
 key speaks for the silo.
 """
 
-from __future__ import annotations
-
 import binascii
 import hmac
 from base64 import b64decode

@@ -2,8 +2,6 @@
 
 A caller is a silo that has proved its name, or else an address."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 
 CALLERS = 4096  # the number of callers that are remembered; the one that has been quiet longest is forgotten first

@@ -1,8 +1,6 @@
 """The join service's HTTP server. It speaks TLS and accepts expired certificates of silos, because a silo that was
 unreachable for long has no other."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

@@ -1,7 +1,5 @@
 """The FederatedClient of a silo, which is in that silo's namespace at the hub."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What all objects of a job have in common."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass

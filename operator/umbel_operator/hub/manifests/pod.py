@@ -1,7 +1,5 @@
 """The server's StatefulSet: one replica with the job's image, within Pod Security `restricted`."""
 
-from __future__ import annotations
-
 import copy
 
 from umbel.common.contracts.continued_job import JOB_VARIABLE, STATE_VARIABLE

@@ -4,8 +4,6 @@ A Gateway sees only the name that a client asks for, and both transports have th
 name of its own, which is in the server's certificate and in a route of its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The objects that the server's pod needs: manifest, certificate, volume, Services, NetworkPolicy and account."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Iterator, Mapping
 from typing import Any

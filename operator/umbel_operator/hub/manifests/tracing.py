@@ -1,7 +1,5 @@
 """What a server's pod needs to send traces: environment variables, and an opening in its NetworkPolicy."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from ipaddress import ip_address
 from urllib.parse import urlsplit

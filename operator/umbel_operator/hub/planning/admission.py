@@ -4,8 +4,6 @@ A job that waits is like one that is suspended: it has no server and no running 
 Until it is first admitted, its silos get no certificates. So no client starts, whatever its agent's version.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@ The silo writes the Lease and may put anything into it. A bad report may affect 
 silo.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

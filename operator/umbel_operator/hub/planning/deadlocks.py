@@ -4,8 +4,6 @@ A site's queue, such as Kueue, admits each client on its own, and a pod has no t
 queued in a silo where the next one runs, none of them ever gets its quorum. Slurm's time limits end such cycles.
 """
 
-from __future__ import annotations
-
 from umbel_operator.hub.job_queue import JobQueue, Request, Turn
 
 

@@ -1,7 +1,5 @@
 """Decides whether a deleted job keeps its model volume, and which annotations it leaves there. Pure."""
 
-from __future__ import annotations
-
 from umbel.manifest.fields.job import DEFAULTS_RELEASE
 from umbel_operator.api import names
 from umbel_operator.api.conditions import timestamp

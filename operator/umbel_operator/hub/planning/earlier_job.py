@@ -4,8 +4,6 @@ If that job has been deleted, its retained volume stands in for it. The result i
 else is created, and never changes.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator
 

@@ -1,7 +1,5 @@
 """Finds the address at which silos reach a job's server. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from urllib.parse import urlsplit
 

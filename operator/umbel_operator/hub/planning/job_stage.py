@@ -1,7 +1,5 @@
 """Finds out at which stage a job is, and what follows for its server and its clients. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Literal
 

@@ -4,8 +4,6 @@ The labels are added after an object's digest has been computed. The digest also
 and which release has made it, and that must not depend on the labels. Annotations note the labels that were written.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -4,8 +4,6 @@ The API server accepts them, because those fields are mutable. The operator plan
 ended with, so the server's ConfigMap keeps them. Their difference from the job's spec is the edit without effect.
 """
 
-from __future__ import annotations
-
 import copy
 import json
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 The default of the quorum is in `umbel.manifest.resolve`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from umbel.job import FederatedJob

@@ -1,7 +1,5 @@
 """Chooses the node address by which silos reach a server that is exposed by a port of the hub's nodes. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from urllib.parse import urlsplit
 

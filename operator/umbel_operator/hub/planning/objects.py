@@ -1,7 +1,5 @@
 """Builds the objects that a job is to have, and finds out which have to be written or deleted. Pure."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
 from dataclasses import replace

@@ -3,8 +3,6 @@
 The names of a job's objects are made from the job's own name, so another object may have had such a name before.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Finds out which silos take part in a job, which of them are members now, and which are ready. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The plan of a reconcile of a FederatedJob: actions that are carried out in order and may be repeated."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from typing import Any, Literal
 

@@ -3,8 +3,6 @@
 A round that needs such a silo waits for it, and does not count its absence as a crash.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 from umbel.status import reasons as silo_reasons

@@ -1,7 +1,5 @@
 """Decides whether the FederatedClients that the API server refuses hold up the whole job. Pure."""
 
-from __future__ import annotations
-
 from umbel_operator.api import names
 from umbel_operator.hub.planning.needed_silos import counting, needed
 from umbel_operator.hub.planning.view import JobView

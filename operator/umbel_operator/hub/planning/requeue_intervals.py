@@ -4,8 +4,6 @@ An idle loop reacts to a change at once. A busy one waits a little, so that chan
 one reconcile. While nothing changes, the parts of a job that no watch reports are read again at fixed intervals.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from umbel_operator.api import placement

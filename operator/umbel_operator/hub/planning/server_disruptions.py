@@ -4,8 +4,6 @@ The next pod takes the evicted one's name. So the reason is carried on by the co
 which also outlasts a restart of the operator.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from umbel.status import reasons as causes

@@ -1,7 +1,5 @@
 """Reads from the status of the server's pod what the server is doing. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ Such a server may well be training, as behind a wrong NetworkPolicy. A process t
 job's status records, has started. Any other counts as starting for as long as its port refuses connections.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from umbel_operator.api.job_status import StatusSummary

@@ -1,7 +1,5 @@
 """Brings an edit of a job's timeouts, or of its number of silos, to its running server. Pure."""
 
-from __future__ import annotations
-
 from umbel.manifest.changes import count_training_silos, presence
 from umbel_operator.hub.observed import Timeouts
 from umbel_operator.hub.planning.view import JobView

@@ -12,8 +12,6 @@ A job that waits only for its sites' queues keeps its turn, unless it is deadloc
 A job that too few silos accept cannot use a turn. It goes last, and gives up the room that another job waits for.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Recognizes parts of releases that do not work together. Such a job or silo waits and does not fail. Pure."""
 
-from __future__ import annotations
-
 from umbel.common.contracts.releases import OLDEST_SUPPORTED, is_newer, is_too_old, minor_release
 from umbel.manifest.changes import DEFAULTS
 from umbel.manifest.checks.programs import runs_program

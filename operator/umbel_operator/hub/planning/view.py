@@ -1,7 +1,5 @@
 """Holds one reconcile's snapshot of a job, from which the Kubernetes objects and the job status are built."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from umbel.job import FederatedJob

@@ -4,8 +4,6 @@
 one may cost the silo a round. So a client stays paused only while the server says that the job has no work for it.
 """
 
-from __future__ import annotations
-
 from umbel.common.contracts import job_states
 from umbel.manifest.migration import is_new
 from umbel.status import silos as silo_rows

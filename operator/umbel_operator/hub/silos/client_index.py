@@ -4,8 +4,6 @@ A hub may have tens of thousands of FederatedClients. To list those of one job, 
 of them. So one watch of their metadata serves all jobs.
 """
 
-from __future__ import annotations
-
 import asyncio
 from sys import intern
 from typing import Protocol

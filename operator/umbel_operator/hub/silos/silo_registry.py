@@ -4,8 +4,6 @@ Two watches serve all jobs: one of the Silo objects, and one of the Leases that 
 jobs that it may concern. The status of each Silo is written from the same facts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

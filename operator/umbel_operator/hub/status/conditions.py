@@ -1,7 +1,5 @@
 """Builds the conditions of a job, apart from Progressing and those that follow from its table of silos. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Decides which changes of a job's status deserve a Kubernetes Event. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from umbel.manifest.checks.risks import CONDITION as SETTINGS_AT_RISK

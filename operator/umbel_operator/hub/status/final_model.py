@@ -1,7 +1,5 @@
 """Names the silos that miss the final model because they were queued when their job completed. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Builds the status of a job that cannot be planned: it waits for its silos or an earlier job, or is invalid. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from umbel_operator.api.conditions import Condition, timestamp

@@ -1,7 +1,5 @@
 """Puts the whole status of a FederatedJob together. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from umbel_operator.api.client_status import read_client_status

@@ -3,8 +3,6 @@
 Within a round only a queue changes it, so that rounds cause no writes.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 from umbel.common.contracts import job_states

@@ -1,7 +1,5 @@
 """Copies the results that a job's server has released into the job's status. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from umbel.job import FederatedJob

@@ -1,7 +1,5 @@
 """Builds ``status.round``: how far a job is, and when its open round and the job will end. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from umbel_operator.api.conditions import seconds, timestamp

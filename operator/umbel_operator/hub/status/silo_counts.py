@@ -3,8 +3,6 @@
 Agents report many reasons, and newer agents may add more. The causes say who has to act.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable
 

@@ -4,8 +4,6 @@ A silo's agent knows why a client does not run, and the server knows whether it 
 A row puts both together. It outlasts the server and the FederatedClient.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 

@@ -3,8 +3,6 @@
 Every status passes through here, so that all have the fields that must never be lost, and the condition Stalled.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 

@@ -4,8 +4,6 @@ Both are computed from the summaries as they are published, after suppression. S
 knows, and are None where they would need a suppressed number.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Mapping, Sequence

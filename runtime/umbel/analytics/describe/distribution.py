@@ -1,7 +1,5 @@
 """Finds percentiles and histograms from the numbers of values below edges."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from typing import Any

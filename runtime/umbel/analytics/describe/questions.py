@@ -1,7 +1,5 @@
 """The silo's side of `describe`: the questions that it answers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property

@@ -1,7 +1,5 @@
 """The statistics of `describe`, which the server computes from the silos' sums before any is hidden or rounded."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any

@@ -4,8 +4,6 @@ A silo cannot check that a result is true. But it accepts only one value for eac
 vary the mean in a filter `age > mean` would otherwise get the sums of any range of ages, however narrow.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The server's side: it finds the results that columns use, and sends them with its questions."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

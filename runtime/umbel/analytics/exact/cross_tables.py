@@ -1,7 +1,5 @@
 """Suppresses the small counts of a cross table, and those from which a small one would follow."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import numpy as np

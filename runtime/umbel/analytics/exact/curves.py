@@ -6,8 +6,6 @@ is published only if none of the parts between all cuts is small. The common tim
 tried first, then the latest step of each curve, then steps that all curves can take together, and last all others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import product
 from typing import Any

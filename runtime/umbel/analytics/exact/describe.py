@@ -1,7 +1,5 @@
 """The server's side of an exact `describe`: it asks the questions, and suppresses what may not be published."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from typing import Any

@@ -4,8 +4,6 @@ Tables that share only margins are safe if each is. Where they form a cycle, lik
 them bound the cells of the third, so an integer program checks that each small count could still be another.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Mapping, Sequence

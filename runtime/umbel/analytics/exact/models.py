@@ -1,7 +1,5 @@
 """The server's side of an exact `glm` or `survival`: it fits the model, and checks what the result reveals."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

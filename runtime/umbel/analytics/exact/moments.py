@@ -1,7 +1,5 @@
 """Suppresses a model's covariance matrix and measures of fit where they would give a small count."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

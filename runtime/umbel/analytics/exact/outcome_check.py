@@ -1,7 +1,5 @@
 """The check that an exact model reveals no small count of its outcomes or events."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

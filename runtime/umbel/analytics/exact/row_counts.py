@@ -1,7 +1,5 @@
 """Hides the steps' numbers of rows where their differences would give a small count."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -5,8 +5,6 @@ have two values, that is a cell of their cross table, although the formula does 
 these sums, which a reader can undo at least roughly.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Iterator, Mapping

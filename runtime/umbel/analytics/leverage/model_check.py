@@ -3,8 +3,6 @@
 It asks about a matrix with these columns: the constant 1, those of the design, and the response.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 

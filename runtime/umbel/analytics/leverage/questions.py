@@ -1,7 +1,5 @@
 """The silo's side of the check of a model's terms."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator, Sequence
 from typing import Any, Protocol

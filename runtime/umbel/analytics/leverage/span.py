@@ -12,8 +12,6 @@ Take 100 rows and the terms "smoker" (50 rows) and "smoker or diabetic" (53 rows
 3 rows, which so have a leverage of at least 1/3. Without these rows the difference is 0 everywhere, and vanishes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any

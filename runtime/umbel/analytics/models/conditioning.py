@@ -6,8 +6,6 @@ the silos first subtract from each power what the earlier columns explain of it,
 is the same model in another basis, and the server converts its coefficients back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 

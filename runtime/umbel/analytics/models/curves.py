@@ -3,8 +3,6 @@
 Counts have the shape (group, censored or event, moment), where moment m stands for the time m times the grid's unit.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The design matrix of a formula. It depends on the declared columns alone, so it means the same in every silo."""
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter
 from collections.abc import Sequence

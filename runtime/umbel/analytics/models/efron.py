@@ -5,8 +5,6 @@ counts with the mean weight of the tied rows, as in R and lifelines. If two of f
 at one time, the two sets have the risks 5 and 4, where Breslow's method has 5 and 5.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The families of `glm`, each with its canonical link."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import Protocol

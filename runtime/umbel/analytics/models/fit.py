@@ -1,7 +1,5 @@
 """How well a `glm` fits its rows: the log-likelihood, AIC, R² and AUC. It has the server's side and the silo's."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping
 from typing import Any

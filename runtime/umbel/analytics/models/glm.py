@@ -1,7 +1,5 @@
 """The server's side of `glm`: it fits the model from summed derivatives."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from functools import partial
 from typing import Any

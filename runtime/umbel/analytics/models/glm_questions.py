@@ -1,7 +1,5 @@
 """The silo's side of `glm`: the questions that it answers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Fits a model by Newton's method on summed derivatives, and explains why a model has no unique solution."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any

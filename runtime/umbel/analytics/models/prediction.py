@@ -1,7 +1,5 @@
 """A fitted `glm` as the server sends it, and its prediction for a silo's rows."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -3,8 +3,6 @@
 In every function, ``freedom`` is the residual degrees of freedom, or None for the normal and chi-squared distributions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

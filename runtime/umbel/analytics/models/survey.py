@@ -1,7 +1,5 @@
 """The first question of a model, which counts its rows and cells, and what the server concludes from the sum."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass

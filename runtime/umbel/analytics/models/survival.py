@@ -1,7 +1,5 @@
 """The server's side of `survival`: Kaplan-Meier curves, the log-rank test and the Cox model."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """What a fitted model says about whole terms: a joint test of their coefficients, and the effect of a spline."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

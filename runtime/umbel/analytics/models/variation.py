@@ -5,8 +5,6 @@ drug, and a center of four tried two, then the drug's coefficient describes thes
 which a term varies count for it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -3,8 +3,6 @@
 Throughout the package, ``result`` is the content of result.json. Start with `document`.
 """
 
-from __future__ import annotations
-
 from umbel.analytics.report.console import text
 from umbel.analytics.report.dataframes import frames
 from umbel.analytics.report.document import page

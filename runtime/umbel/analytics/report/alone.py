@@ -1,7 +1,5 @@
 """The report of an analysis that one silo has tried on its own rows."""
 
-from __future__ import annotations
-
 import html
 
 from umbel.analytics.report.document import STYLE, step_section

@@ -1,7 +1,5 @@
 """The estimates of each silo: as a table, with their heterogeneity, and as a forest plot for each term."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from umbel.analytics.report.digits import place_of, trim_zeros, write_number, write_rounded_p

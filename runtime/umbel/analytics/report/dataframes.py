@@ -1,7 +1,5 @@
 """The result as pandas DataFrames. Levels are text, and what is suppressed is missing."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The tables of `describe`."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace

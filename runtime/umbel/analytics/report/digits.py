@@ -1,7 +1,5 @@
 """Writes numbers to a given digit. ``place`` is that digit's power of ten: -1 for tenths."""
 
-from __future__ import annotations
-
 import math
 
 

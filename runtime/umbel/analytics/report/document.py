@@ -1,7 +1,5 @@
 """The result as one HTML page, for the screen and for print."""
 
-from __future__ import annotations
-
 import html
 import re
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """What the figures of an analysis are made of. Colors are CSS classes, so that a page can be light or dark."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 ``row`` is a coefficient of a result, or a silo's estimate. ``ratio`` is a name like "odds ratio", or None.
 """
 
-from __future__ import annotations
-
 import math
 
 from umbel.analytics.report.digits import last_place, max_distance, place_of, write_number

@@ -5,8 +5,6 @@ each rounded column, with how far its cells can be from the exact values. A CSV 
 says about it goes into notes.txt.
 """
 
-from __future__ import annotations
-
 import csv
 import html
 import io

@@ -1,7 +1,5 @@
 """The figures of an analysis as SVG: histograms, forest plots, importances and learning curves."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator, Sequence
 from itertools import pairwise

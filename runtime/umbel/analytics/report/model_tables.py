@@ -1,7 +1,5 @@
 """The tables of `glm` and `trees`, and those that a Cox model shares with `glm`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from umbel.analytics.report.digits import lower_bound, max_distance, place_of, trim_zeros, upper_bound, write_number

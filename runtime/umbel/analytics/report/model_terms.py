@@ -4,8 +4,6 @@ A result names a coefficient as statsmodels does: ``sex[T.male]:age``. A column 
 signs, as in ``dose [mg]``. So a name is never split at them. It is matched against the factors of the model's formula.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 

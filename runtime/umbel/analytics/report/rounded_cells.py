@@ -5,8 +5,6 @@ rounding of the result and of the printed digits together. A note gives the larg
 and an export gives that of each cell.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ So such a stretch is a straight line, and a dashed one if it is longer than the 
 Only an exact result with `minExamples: 1` publishes a whole curve. The key ``censoredAt`` marks such a curve.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence

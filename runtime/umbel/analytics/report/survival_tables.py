@@ -1,7 +1,5 @@
 """The tables of `survival`: medians, survival at fixed times, and the Cox model."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Exports the results of a training, an evaluation job or a comparison, as `export` does those of an analysis."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Converts the result of an analysis of any earlier release to today's form. The stored file stays as it is."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Iterator, Mapping
 from typing import Any

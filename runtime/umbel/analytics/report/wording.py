@@ -1,7 +1,5 @@
 """How the console and the report write the numbers of a result, and what they say beneath a table."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator, Mapping, Sequence

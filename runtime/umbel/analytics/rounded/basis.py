@@ -1,7 +1,5 @@
 """What a rounded result says about the silos, rows and persons that are in it, and left out of it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -4,8 +4,6 @@ A test adds the rounding's variance to that of the sample. A standardized differ
 reassure by chance, so it comes with the range that the rounding allows.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Mapping, Sequence

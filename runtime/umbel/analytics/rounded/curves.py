@@ -4,8 +4,6 @@ The running totals of events and of censored rows are rounded, and not the count
 add up along the curve: at any time, they amount to a few rows.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Sequence

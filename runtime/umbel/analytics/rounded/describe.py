@@ -1,7 +1,5 @@
 """The server's side of a rounded `describe`."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """What a silo adds to a rounded `describe`: the persons behind each number, and how far one of them moves a mean."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Iterator

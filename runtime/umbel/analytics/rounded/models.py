@@ -1,7 +1,5 @@
 """The server's side of rounded models. A term that rests on too few persons is hidden, and the rest is published."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping
 from typing import Any

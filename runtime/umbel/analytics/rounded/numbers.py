@@ -4,8 +4,6 @@ One of n persons moves an estimate by about 1/√n of its standard error. The st
 of two results mostly shows rounding. It is at least a tenth of the standard error, which costs an estimate nothing.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

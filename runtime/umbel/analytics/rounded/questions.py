@@ -1,7 +1,5 @@
 """What a silo adds to rounded models and curves: the persons behind each term and each time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

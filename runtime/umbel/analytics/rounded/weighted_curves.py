@@ -5,8 +5,6 @@ row moves the estimate. That depends only on the row's weight, group, event and 
 weights and of their squares, in the shape (group, censored or event, moment).
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -4,8 +4,6 @@ They replace the statistics of the unweighted result, and only those that it pub
 A level's share is the mean of its indicator, and is rounded like any other mean.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from typing import Any

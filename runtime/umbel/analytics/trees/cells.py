@@ -4,8 +4,6 @@ A value's key is an integer with the same order. A cell of level 0 is the keys w
 further level divides a cell into 32.
 """
 
-from __future__ import annotations
-
 import numpy as np
 from numpy.typing import NDArray
 

@@ -4,8 +4,6 @@ A column with `levels` becomes one indicator for each level, named as by `pandas
 names, so a level cannot be mistaken for its index.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import re

@@ -1,7 +1,5 @@
 """The server chooses the bins of a feature: about equally full, and none below the privacy threshold."""
 
-from __future__ import annotations
-
 import bisect
 import itertools
 import math

@@ -1,7 +1,5 @@
 """The server grows one tree, a level at a time. It asks for the smaller child only, and subtracts for the other."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 A row's margin is the model's raw prediction for it: the base value plus the row's leaf value in each tree.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What the server tells the silos of a model: its setup, and its trees."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Mapping, Sequence

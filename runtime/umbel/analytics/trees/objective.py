@@ -1,7 +1,5 @@
 """The losses. Each row's gradient, hessian and loss is rounded to an integer, so that their sums are exact."""
 
-from __future__ import annotations
-
 import functools
 import math
 from collections.abc import Iterator

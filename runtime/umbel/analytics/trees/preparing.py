@@ -1,7 +1,5 @@
 """The server's questions before the first tree: who contributes what, the bins, and the first prediction."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from typing import Any

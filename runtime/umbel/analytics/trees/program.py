@@ -1,7 +1,5 @@
 """The step `trees` at the server. It saves after each boosting round, before any silo learns of it."""
 
-from __future__ import annotations
-
 import functools
 import itertools
 from collections.abc import Sequence

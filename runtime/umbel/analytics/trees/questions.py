@@ -1,7 +1,5 @@
 """The questions that a silo answers for trees. Columns, filter and limits come from the approved step."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The rows and columns that a silo contributes to one step, and which of the rows are held out."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 import numpy as np

@@ -4,8 +4,6 @@ Calls have increasing numbers and run one after the other. An order to stop name
 too. So an order that comes late cannot reach the next call. Each number is an aligned word that only one side writes.
 """
 
-from __future__ import annotations
-
 import mmap
 
 from umbel.client.channel import memory

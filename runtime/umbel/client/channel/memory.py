@@ -4,8 +4,6 @@ It has no name, and is freed when the last process that maps it ends. A pod's /d
 it has only 64 MiB by default.
 """
 
-from __future__ import annotations
-
 import ctypes
 import mmap
 import os

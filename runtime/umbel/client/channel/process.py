@@ -9,8 +9,6 @@ it. If the process dies, only the current request is lost: a new process first g
 one. If several processes die in a row, the client gives up and says how the last one ended.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

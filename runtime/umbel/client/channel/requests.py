@@ -3,8 +3,6 @@
 Layouts and settings are sent once, with `JoinedJob`. Parameters are never sent; they are in shared memory.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path

@@ -5,8 +5,6 @@ Only the server can say which job it serves, so it is asked. If no server answer
 kept reconnecting would never get an answer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

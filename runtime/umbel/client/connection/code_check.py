@@ -4,8 +4,6 @@ A site may have adapted its copy on purpose, so a difference is only a warning. 
 and the silo's log says in which files.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import re

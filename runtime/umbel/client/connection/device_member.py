@@ -8,8 +8,6 @@ device stores its rest as soon as it accepts a training. Until the rest is over,
 open task.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

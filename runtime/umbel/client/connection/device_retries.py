@@ -4,8 +4,6 @@ A device may be locked out, or wait for the next job, for months on a metered li
 makes at most four attempts an hour, which still finds a new job within 20 minutes.
 """
 
-from __future__ import annotations
-
 import time
 
 from umbel.client.eligibility.gate import format_time

@@ -4,8 +4,6 @@ A site may lose a node on which a client goes on running, and start the client e
 must not take turns. The site writes the newer client's token to a file, and a client with another token stops.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from pathlib import Path

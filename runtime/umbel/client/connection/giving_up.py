@@ -4,8 +4,6 @@ The site's agent, or `umbel run`, finds the reason in the client's state or in i
 told in a session that consists of one Hello, so that this also works if the user's code could not even be imported.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Decides at each Welcome whether a device's owner has approved the privacy budget that the job would spend."""
 
-from __future__ import annotations
-
 import math
 
 from umbel.client.connection.member import RefusedError

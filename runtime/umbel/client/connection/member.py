@@ -11,8 +11,6 @@ Only an error that reconnecting cannot solve ends `Member.run`, with an exceptio
 What a silo does within a session is up to a subclass: `TrainingMember` trains, and `AnsweringMember` answers questions.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -4,8 +4,6 @@ A client in a batch job also asks without that setting, but only for the case th
 quorum. Its center would otherwise bill one idle allocation after the other until the job's deadline.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

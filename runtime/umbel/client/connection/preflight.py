@@ -8,8 +8,6 @@ no broken one. Some code fails only because the trial is brief: its training is 
 untrained model. So a failure counts only if a second, more realistic trial has it too.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import shutil

@@ -4,8 +4,6 @@ Between jobs the device asks the server which job it runs, and closes the sessio
 own state folder and its own process of the user's code. A job that the device cannot join does not end the client.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """The sessions of a silo that trains: joins the job, passes tasks to `TaskRunner`, and stores the final model."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

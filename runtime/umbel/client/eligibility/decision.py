@@ -1,7 +1,5 @@
 """Decides whether a silo can take part now, from its rules and the facts about its machine. Does no IO."""
 
-from __future__ import annotations
-
 import datetime
 import zoneinfo
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """What is known about a silo's machine at one moment."""
 
-from __future__ import annotations
-
 import datetime
 from dataclasses import dataclass
 

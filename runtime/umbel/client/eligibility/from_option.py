@@ -1,7 +1,5 @@
 """Makes the guard of this machine from the option ``umbel client --eligibility``."""
 
-from __future__ import annotations
-
 from umbel.client.eligibility.decision import find_obstacle
 from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.eligibility.machine import Machine

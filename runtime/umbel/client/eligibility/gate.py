@@ -3,8 +3,6 @@
 Every check is local, so a device that has to wait sends nothing.
 """
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 import logging

@@ -1,7 +1,5 @@
 """Checks before and during a task whether the silo can take part. If not, the task is declined or ended early."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine

@@ -1,8 +1,6 @@
 """Measures the machine, by the files of Linux under /proc, /sys and /dev. A value that cannot be read, or has an
 unexpected form, is None."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import time

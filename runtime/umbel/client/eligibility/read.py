@@ -1,7 +1,5 @@
 """Reads eligibility rules as ``umbel client --eligibility`` takes them: a file in YAML or JSON, or the JSON itself."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from pydantic import ValidationError

@@ -1,8 +1,6 @@
 """Keeps on disk how long the server has told a device to stay away. The server cannot recognize a device, so one that
 is started again has to know this itself."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

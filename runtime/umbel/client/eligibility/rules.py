@@ -1,7 +1,5 @@
 """The rules for when a silo can take part, as the site file has them under ``eligibility``."""
 
-from __future__ import annotations
-
 import datetime
 import zoneinfo
 from typing import Annotated, Literal

@@ -4,8 +4,6 @@ In a silo the code then continues, because a forgotten breakpoint must not cost 
 makes the first model, it is an error, so that the user sees it before the training begins.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

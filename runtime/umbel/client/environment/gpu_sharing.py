@@ -4,8 +4,6 @@ Code that asks for "the GPU" gets the first one that it sees. So each silo sees 
 a rotated order, so that the silos default to different GPUs.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Compares the GPUs that the user's code sees with those that the job has requested, and with the number of ranks."""
 
-from __future__ import annotations
-
 import logging
 import os
 from pathlib import Path

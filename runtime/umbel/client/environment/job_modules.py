@@ -1,7 +1,5 @@
 """Lets one process import the modules of several jobs in turn, each from its files as they are now."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import importlib

@@ -9,8 +9,6 @@ or is mirrored with all its subfolders, because `os.walk` would skip a linked su
 overlay at the same time.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

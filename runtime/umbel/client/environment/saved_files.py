@@ -4,8 +4,6 @@ A pod's working directory is deleted with the pod, unless the job has spec.app.k
 state volume, after the final model and only as far as they leave room. On every other backend they are there already.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

@@ -13,8 +13,6 @@ An import may draw random numbers, as that of rich does. A fork then skips as ma
 numbers that it gets in a pod. Where that is not enough, the fork server quits.
 """
 
-from __future__ import annotations
-
 import contextlib
 import pickle
 import random

@@ -3,8 +3,6 @@
 Every such process loads that code inside `prepared`. A safeguard belongs here, so that none of them can lack it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import multiprocessing
 import os

@@ -1,7 +1,5 @@
 """Reads secret environment variables from files, so that no command line or batch script contains their values."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 from pathlib import Path

@@ -5,8 +5,6 @@ directory to read from, as under `umbel run` and in Apptainer. So does a client 
 other client stays where it was started.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

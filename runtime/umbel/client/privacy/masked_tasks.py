@@ -6,8 +6,6 @@ waits in `until` for the step that it needs: the start of the sum before it trai
 An `OpenSum` whose ``sum`` is None means that this silo has dropped out of it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

@@ -1,7 +1,5 @@
 """A silo's side of spec.results.compareWith. The silo knows the baselines' metrics, so it evaluates no extra model."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -1,7 +1,5 @@
 """Reads the file of ``umbel client --privacy``."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from umbel.errors import CliError

@@ -1,7 +1,5 @@
 """Holds a silo to the terms that it has approved, whatever the server says: masks, noise and the privacy budget."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

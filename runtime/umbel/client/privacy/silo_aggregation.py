@@ -4,8 +4,6 @@
 make the same calls in both cases. The secure implementation is in `umbel.client.privacy.masked_tasks`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Protocol
 

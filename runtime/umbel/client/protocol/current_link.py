@@ -1,7 +1,5 @@
 """Gives access to the current session, for work that goes on while the connection is lost and reopened."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from dataclasses import dataclass, field

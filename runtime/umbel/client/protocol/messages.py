@@ -1,7 +1,5 @@
 """Translates between the protocol's messages and the client's own types."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Sequence

@@ -7,8 +7,6 @@ What is reused is the plain result, together with its receipt, its pending state
 reused: each attempt has a secure sum of its own, and the server may know a dropped silo's keys from the last one.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from umbel.wire import umbel_pb2 as pb

@@ -1,7 +1,5 @@
 """A task from the server, and the work that the silo does for it. The work may outlive the task: see `reuse`."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 from collections.abc import Callable, Iterator

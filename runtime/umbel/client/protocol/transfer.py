@@ -5,8 +5,6 @@ the model is needed. A compressed update is made beforehand, because an upload b
 reply that depends on the silo's state, such as one in int4.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Every rank but the first: does with its own copy of the user's code what rank 0 asks for."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

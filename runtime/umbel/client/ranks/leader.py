@@ -6,8 +6,6 @@ process dies, or ranks wait in vain for a failed one, the processes of all ranks
 new ones.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -4,8 +4,6 @@ Each rank has its own process for the user's code. The ends of the channel are t
 but they are all tasks of the client's process. So there is still one process to signal, and one exit code.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import secrets

@@ -1,8 +1,6 @@
 """Sends and receives messages between two ranks: a line of JSON, followed by the parameters of a request as raw
 bytes."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """Rank 0's end of the channel to one other rank."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from typing import Any

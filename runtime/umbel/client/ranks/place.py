@@ -1,7 +1,5 @@
 """Finds out which rank this process is, from Slurm's variables. Does no IO."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

@@ -12,8 +12,6 @@ told to hold either sees that and waits, or its point is counted. In the worst c
 then waits. That only moves the common end by one step.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 

@@ -4,8 +4,6 @@ Rank 0 writes its addresses to the state folder, which all nodes share. An addre
 prove that they hold the silo's own key.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

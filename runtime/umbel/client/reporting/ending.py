@@ -5,8 +5,6 @@ starts a container again whenever it ends. Therefore a pod's client ends once af
 started again, it only waits to be removed, and does not connect to a server that is gone.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Explains why a silo's work was lost and what would prevent it, for its log and the console of `umbel run`."""
 
-from __future__ import annotations
-
 from umbel.wire import umbel_pb2 as pb
 
 REMEDIES: dict[int, str] = {

@@ -4,8 +4,6 @@ The agent reads the record when the Slurm job has ended. If work never fits into
 The record is removed at the first progress, so a client that is killed need not write anything.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

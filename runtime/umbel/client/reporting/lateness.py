@@ -4,8 +4,6 @@ The agent turns the counts into metrics. It reads them from a file in the client
 whose volume it cannot reach. Both have the same lines, so one function reads both.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import re

@@ -4,8 +4,6 @@
 they may contain text of the user's code.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 from pathlib import Path

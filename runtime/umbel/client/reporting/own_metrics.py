@@ -3,8 +3,6 @@
 Pooled metrics alone can hide that the model is bad in one silo, or that this silo's labels are wrong.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import logging

@@ -3,8 +3,6 @@
 The events go to a dedicated logger. They are shown only if `umbel join` has started the client.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ The agent gets them in the message with which a client ends its job. A client ma
 it also keeps the rounds so far where its agent can read them afterwards.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

@@ -3,8 +3,6 @@
 The totals are in the client's state, so they outlast its restarts and do not depend on a running agent.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

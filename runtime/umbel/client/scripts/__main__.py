@@ -1,7 +1,5 @@
 """``python -m umbel.client.scripts DESCRIPTOR``: runs a job's script as ``python train.py`` would."""
 
-from __future__ import annotations
-
 import builtins
 import contextlib
 import io

@@ -5,8 +5,6 @@ checkpoint. The best one is from the *top of the round*, where the loop's body b
 committed is repeated.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

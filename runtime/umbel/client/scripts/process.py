@@ -1,7 +1,5 @@
 """Starts a script's process, and serves it while it works on a task."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

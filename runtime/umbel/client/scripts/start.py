@@ -1,7 +1,5 @@
 """The first message to a script's process."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple

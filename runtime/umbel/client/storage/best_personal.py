@@ -5,8 +5,6 @@ each silo. A silo learns only from a later message whether a round was the best 
 evaluated as a candidate, and renames the candidate when the server names its round.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

@@ -10,8 +10,6 @@ A simulation's state has to be complete in itself, so it also holds the folder a
 bytes in real silos too, without a reference.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import io

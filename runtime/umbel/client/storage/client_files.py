@@ -7,8 +7,6 @@ refusal, an abandoned attempt, a lost acknowledgement or a restart leaves no tra
 A state may be several times as large as the model. So its file is mapped, and only what a task uses is read.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 from collections.abc import Iterator, Mapping

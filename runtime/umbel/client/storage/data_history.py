@@ -1,7 +1,5 @@
 """Keeps track of which data a silo has used in a job, across the restarts of its client. Nothing of it is sent."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

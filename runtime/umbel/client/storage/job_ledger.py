@@ -11,8 +11,6 @@ STATE itself, and the job's folder stays empty.
     STATE/model.safetensors    the newest final model
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import hashlib

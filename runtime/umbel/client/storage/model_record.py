@@ -1,7 +1,5 @@
 """Writes the record beside a silo's final model. The silo computes the digest itself, from the model that it got."""
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Mapping

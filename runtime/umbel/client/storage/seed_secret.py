@@ -1,7 +1,5 @@
 """Stores the secret from which a silo draws its random numbers in a job without spec.seed."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from pathlib import Path

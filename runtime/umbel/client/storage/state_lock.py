@@ -4,8 +4,6 @@ Kubernetes starts the successor of an evicted pod while that pod is still stoppi
 from mounting the volume together.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import fcntl

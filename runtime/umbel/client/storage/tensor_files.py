@@ -1,7 +1,5 @@
 """Reads and writes tensor files. A file is written under a temporary name, synced to disk, and then renamed."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

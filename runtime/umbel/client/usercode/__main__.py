@@ -4,8 +4,6 @@
 processes.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import socket

@@ -1,7 +1,5 @@
 """Runs one rank of a client whose first rank leads the others by itself."""
 
-from __future__ import annotations
-
 import logging
 
 from umbel.client.checked_client import AppError, SiloInfo

@@ -1,8 +1,6 @@
 """Answers the requests of a job with a program, in the user's process: imports the user's code and calls its
 questions."""
 
-from __future__ import annotations
-
 import traceback
 from pathlib import Path
 from typing import Any

@@ -3,8 +3,6 @@
 No exception of the user's code leaves this process. Its traceback is printed here, and the other process gets one line.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from collections.abc import Callable

@@ -4,8 +4,6 @@ Nobody configures such a device for its next job. Without this check it would fa
 model that its application can load by one that it cannot.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 from pathlib import Path

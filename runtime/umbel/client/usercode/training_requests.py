@@ -1,7 +1,5 @@
 """Answers the requests of a training job, in the user's process."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tells a silo's administrator when its work is due, and when it was late. None of this goes to the server."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -9,8 +9,6 @@ No task starts unless the silo is eligible and its privacy terms allow it, and e
 before it is sent, once for each task.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """Fetches a task's model and sends its result. Transfers wait for the next session, and go on where they broke off."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator

@@ -1,7 +1,5 @@
 """The session's calls of the user's code, as ordinary methods. The user's process answers them."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """How long an absent silo is waited for. The server, the clients and the operator have to agree on it."""
 
-from __future__ import annotations
-
 
 def patience_seconds(round_timeout: float, *, is_pool: bool = False) -> float:
     """Returns the job's patience. Each wait also has a minimum of its own, for short rounds.

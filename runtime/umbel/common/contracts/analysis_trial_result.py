@@ -1,7 +1,5 @@
 """What the trial of an analysis tells `umbel agent try`, in one line of its output."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field

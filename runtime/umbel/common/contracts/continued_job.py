@@ -1,7 +1,5 @@
 """How a server or a client learns where the job of ``spec.continueFrom`` has left its state."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import dataclass
 from pathlib import Path

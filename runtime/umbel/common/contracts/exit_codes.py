@@ -1,8 +1,6 @@
 """The exit codes of the commands. Schedulers, the agent and the operator decide by them whether to start a process
 again; docs/reference/runs.md has the table for users."""
 
-from __future__ import annotations
-
 from typing import Final
 
 DONE: Final = 0  # for a server, this means that the job is Complete

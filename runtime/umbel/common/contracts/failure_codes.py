@@ -4,8 +4,6 @@ Only a code leaves the silo. The hub holds its text and remedy, so the job's aut
 silo reaches the hub. Codes are stored in statuses and reports, so never rename one.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 

@@ -7,8 +7,6 @@ A reason follows from an exception's type, and never from its message. One of Um
 in the class attribute ``failure``, and its entry of `umbel.common.contracts.failure_codes` in the attribute ``code``.
 """
 
-from __future__ import annotations
-
 import errno
 import json
 import os

@@ -3,8 +3,6 @@
 Each line of the file has a ``round``, and the parts of that round's record that `umbel.core.gate` has held back.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The baselines of ``spec.results.compareWith``, and what makes a silo's trial a baseline for a job."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import math

@@ -4,8 +4,6 @@ An image has no list of what its build has left out, since the names of files ca
 conditional, and never decides whether a job fails.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

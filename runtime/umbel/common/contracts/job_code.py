@@ -1,7 +1,5 @@
 """Finds a job's Python files, and compares them with another copy by their digests."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import sys

@@ -3,8 +3,6 @@
 They are plain strings. Code refers to them by these names, so that mypy catches a misspelled state.
 """
 
-from __future__ import annotations
-
 from typing import Final, Literal
 
 # The phases of a job that has not ended. `umbel.rounds.state.Phase` describes the steps of a round.

@@ -1,7 +1,5 @@
 """What an agent and its client agree on for the files that a job's code saves."""
 
-from __future__ import annotations
-
 KEEP_VARIABLE = "UMBEL_KEEP_FILES"
 # Where the working directory is in a client's state. It lies this deep so that paths up to ../../.. still find the
 # job's files. `umbel-work` is a link to it, which the job's code could change.

@@ -1,7 +1,5 @@
 """The log levels of operator, agent and server, and how the operator passes its level to a server."""
 
-from __future__ import annotations
-
 from typing import Final
 
 LEVELS: Final = ("debug", "info", "warning", "error")  # from most to least verbose

@@ -4,8 +4,6 @@ A certificate proves a silo's name until it expires, to every server of the hub.
 silo uses in this job. That revokes all its other certificates, without a revocation list and without comparing clocks.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 from functools import lru_cache

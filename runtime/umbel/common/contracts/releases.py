@@ -4,8 +4,6 @@ The operator refuses an agent or a server outside this window, and the server re
 other code has to allow for a release before `OLDEST_SUPPORTED`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from packaging.version import Version

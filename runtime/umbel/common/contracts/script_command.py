@@ -6,8 +6,6 @@ the server. It reads like ``config.lr=0.1 sample=rows.csv train.py --data {data}
 read one with values, and so refuses it.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

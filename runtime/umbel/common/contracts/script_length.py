@@ -4,8 +4,6 @@ Such a job ends when its scripts do. Its status shows the length that the loop h
 length may depend on its data, so it is never sent.
 """
 
-from __future__ import annotations
-
 UNCAPPED = 2**31 - 1  # the resolved spec.rounds.total of such a job; it is never shown
 SCRIPT_ROUNDS = "umbel.script_rounds"  # in the metadata of what `initial` writes
 

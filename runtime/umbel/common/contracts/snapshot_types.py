@@ -1,7 +1,5 @@
 """How the agent tells a client that its dataset is a snapshot, and which type each column had in the database."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

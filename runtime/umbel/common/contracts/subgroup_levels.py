@@ -1,7 +1,5 @@
 """The limits and labels of spec.results.subgroups."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 MAX_VARIABLES = 4

@@ -3,8 +3,6 @@
 Its value is percent-encoded JSON, because Kubernetes and Apptainer interpret `$` and quotes in variables.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any

@@ -4,8 +4,6 @@ The request travels in an environment variable. The result is the last line of t
 line before it has the `TrialFacts`.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import zlib

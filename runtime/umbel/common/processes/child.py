@@ -11,8 +11,6 @@ The two processes share a socket. A message is a JSON object and a body of bytes
 both come first, as two little-endian numbers of 8 bytes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -6,8 +6,6 @@ with the descriptors for a new process, the name of a module that the server sho
 `Inherited.draws`, or `QUIT`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

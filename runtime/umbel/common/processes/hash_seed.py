@@ -1,7 +1,5 @@
 """Fixes the hash seed of the processes that run user code."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 VARIABLE = "PYTHONHASHSEED"

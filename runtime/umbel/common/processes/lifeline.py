@@ -4,8 +4,6 @@ The supervisor names itself in the environment of what it starts; the child asks
 child does so itself, since code between fork and exec is unsafe in a process with threads.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import signal

@@ -3,8 +3,6 @@
 Only Linux can do this. Elsewhere such workers go on running, as after any script.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

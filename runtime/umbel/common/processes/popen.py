@@ -4,8 +4,6 @@ This is for callers that need neither an event loop nor a fork; the others use `
 say to each other is up to them. The module has to call `lifeline.hold` before it loads the user's code.
 """
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import sys

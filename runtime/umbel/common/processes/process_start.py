@@ -1,7 +1,5 @@
 """Starts a process so that a cancellation leaves none of its children behind."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from asyncio.subprocess import Process

@@ -4,8 +4,6 @@ Before a scheduler ends a job, it sends TERM to the job's process group, or to e
 should learn of that from its context, and return a partial update.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

@@ -1,7 +1,5 @@
 """Starts ``python -m MODULE``: as a fork if a fork server is there and answers, and otherwise as a new Python."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

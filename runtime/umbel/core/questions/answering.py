@@ -1,7 +1,5 @@
 """The silo's side of a question: calls a marked method and encodes what it returns."""
 
-from __future__ import annotations
-
 import inspect
 from dataclasses import dataclass
 

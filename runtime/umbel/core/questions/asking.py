@@ -1,7 +1,5 @@
 """Calls a program, and gives it the silos to ask."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """The server's side of a question: adds the answers of all silos."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import numpy as np

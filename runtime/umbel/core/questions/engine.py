@@ -7,8 +7,6 @@ Without ``rounds.timeoutSeconds``, a question is extended while every silo that 
 in `umbel.rounds.extension`, a silo that has used up an extension gets none until it answers again.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Iterable

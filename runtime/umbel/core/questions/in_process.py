@@ -1,7 +1,5 @@
 """Runs a program and its silos in one process, with the encoding and the sum of a real job."""
 
-from __future__ import annotations
-
 import copy
 import json
 from collections.abc import Callable, Mapping, Sequence

@@ -4,8 +4,6 @@ The bytes are the length of a JSON text (8 bytes, little-endian), that text, and
 In the text an array is ``{"$array": [dtype, shape]}``.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import re

@@ -3,8 +3,6 @@
 Start with `checks`.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Rewrites the base model's path in a saved PEFT adapter's config, so that the adapter loads from any folder."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Checks that the job's code still makes the model of a file."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Says where the classes of a model are defined, for a reader of its card who has to build it."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterable

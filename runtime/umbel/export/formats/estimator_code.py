@@ -6,8 +6,6 @@ scikit-learn has no format but pickle, which can run code when it is loaded. The
     scaler.mean_ = parameters["scaler.mean_"]
 """
 
-from __future__ import annotations
-
 import inspect
 import json
 import keyword

@@ -1,7 +1,5 @@
 """Saves a Keras model as a ``.keras`` file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -3,8 +3,6 @@
 A quantized base is dequantized first. peft would quantize each sum again, which rounds most of the training away.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any, NamedTuple
 

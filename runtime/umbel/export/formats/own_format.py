@@ -1,7 +1,5 @@
 """Saves a torch module by its own `save_pretrained`, such as a SentenceTransformer or a model of the Hub's mixin."""
 
-from __future__ import annotations
-
 import inspect
 import tempfile
 from pathlib import Path

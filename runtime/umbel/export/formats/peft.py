@@ -4,8 +4,6 @@ peft saves what was trained. A frozen weight that the base's own files lack, suc
 added token, would be random after loading. So such weights are added to the adapter's file, from which peft loads them.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from pathlib import Path

@@ -3,8 +3,6 @@
 `from_pretrained` gives random values to a tensor that the folder lacks, and only logs that. So saving proves nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Saves an estimator or pipeline of scikit-learn with all that it needs to predict, and without a pickle."""
 
-from __future__ import annotations
-
 import json
 import warnings
 from pathlib import Path

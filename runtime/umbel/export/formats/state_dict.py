@@ -1,7 +1,5 @@
 """Saves the whole `state_dict` of a torch module as safetensors."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Mapping
 from pathlib import Path

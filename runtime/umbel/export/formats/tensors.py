@@ -1,7 +1,5 @@
 """Saves a model whose framework has no safe format of its own, as arrays by name."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Loads the trained values into a torch module, and chooses the format in which it is saved."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Saves a model of transformers, and its tokenizer or processor, with `save_pretrained`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import reduce
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The common part of all adapters: the user's functions, the examples, and the loop over epochs."""
 
-from __future__ import annotations
-
 import contextlib
 from abc import abstractmethod
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence

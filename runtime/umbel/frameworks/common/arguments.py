@@ -1,7 +1,5 @@
 """Finds out from the signature of a user's function whether it takes the context."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """What a script must not do under DP-SGD, each with what to write instead."""
 
-from __future__ import annotations
-
 from umbel.sdk.api import Unsupported
 
 DECLARE = "pass the per-example loss to `umbel.torch.federate_loss`"

@@ -1,7 +1,5 @@
 """Loads a silo's examples once, with the user's ``examples(ctx)``, and counts them."""
 
-from __future__ import annotations
-
 import logging
 import sys
 import time

@@ -1,7 +1,5 @@
 """The interface through which an export gets a client's model as an object of its framework."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from typing import Any
 

@@ -5,8 +5,6 @@ So a model's file has the settings with which the model was built, as JSON. Each
 its key, as in "encoder.config.hidden_act". This module imports no framework.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import hashlib

@@ -3,8 +3,6 @@
 Such a result (`Pooled`) also carries the counts and sums that are needed to compute the metric over all silos' data.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Reads what a training function returns: nothing, a loss, metrics by name, the trained model, or both."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import fields, is_dataclass
 from typing import Any

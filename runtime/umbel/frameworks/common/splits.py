@@ -1,7 +1,5 @@
 """Finds the training data and the held-out data in the containers of Lightning and Hugging Face."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What the trainers of Hugging Face and Lightning have in common: they own the loop, so callbacks count and stop it."""
 
-from __future__ import annotations
-
 import inspect
 import warnings
 from typing import Any

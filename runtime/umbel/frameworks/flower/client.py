@@ -1,7 +1,5 @@
 """An Umbel client that hands each task to a Flower ClientApp, as a message."""
 
-from __future__ import annotations
-
 import copy
 import json
 import os

@@ -1,7 +1,5 @@
 """Derives a job's spec from a Flower app, and lists what will differ from running it on Flower."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Imports Flower when it is first needed, with its telemetry off. A server that only aggregates never imports it."""
 
-from __future__ import annotations
-
 import contextlib
 import importlib
 import os

@@ -4,8 +4,6 @@ Flower has two styles: the message API (``@app.train``), and the legacy one (``c
 names and whose arrays have only positions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Makes Flower's ``Context`` for a silo, and keeps its ``state`` in Umbel's, which commits with the round."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Mapping

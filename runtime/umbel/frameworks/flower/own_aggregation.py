@@ -4,8 +4,6 @@ An app may aggregate metrics with a function of its own, and take the largest ``
 function is given two made-up replies.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from typing import Any

@@ -3,8 +3,6 @@
 The ServerApp never drives a job. Its main function runs up to ``Strategy.start``, whose arguments are the plan.
 """
 
-from __future__ import annotations
-
 import copy
 import inspect
 import logging

@@ -1,7 +1,5 @@
 """Reads the folder of a Flower app: its components and its run configuration, as pyproject.toml names them."""
 
-from __future__ import annotations
-
 import pkgutil
 import sys
 import tomllib

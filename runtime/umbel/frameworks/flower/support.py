@@ -1,7 +1,5 @@
 """Which of Flower's strategies and mods can be carried over, and as what. All others are refused by name."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple

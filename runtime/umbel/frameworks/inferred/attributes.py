@@ -6,8 +6,6 @@ a training also changes an attribute that is not stored, none is: they all stay 
 The same goes for a flag that the first training sets, which may say what this process has set up.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import pickle

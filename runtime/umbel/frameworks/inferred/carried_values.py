@@ -1,7 +1,5 @@
 """Keeps values of a live object in step with one entry of the silo's committed state."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 from abc import ABC, abstractmethod

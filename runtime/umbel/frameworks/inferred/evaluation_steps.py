@@ -5,8 +5,6 @@ file in ``ctx.state_dir``, with the digest of the committed state to which they 
 them, and commits them. An evaluation that is repeated in its round replaces its own entry, so it counts once.
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from umbel.common import files

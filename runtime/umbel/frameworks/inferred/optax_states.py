@@ -4,8 +4,6 @@ Optax makes such a state of named tuples of arrays. A silo's values are in place
 simulation can share the variable.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Container, Iterator
 from typing import Any

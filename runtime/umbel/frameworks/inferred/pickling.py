@@ -3,8 +3,6 @@
 The bytes are written by a silo and never leave it, so they may be unpickled.
 """
 
-from __future__ import annotations
-
 import io
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Finds the variables in which a script may keep something for its `train`, in its own file and in its other ones."""
 
-from __future__ import annotations
-
 import contextlib
 import inspect
 import sys

@@ -1,7 +1,5 @@
 """Unpickles a silo's stored state, whose classes may have moved. It is also a ``pickle_module`` for `torch.load`."""
 
-from __future__ import annotations
-
 import pickle
 from typing import IO, Any
 

@@ -4,8 +4,6 @@ A plain script calls its start hooks once, and a silo calls them in each round. 
 and stored before the end hooks can clean up.
 """
 
-from __future__ import annotations
-
 import contextlib
 import weakref
 from abc import ABC, abstractmethod

@@ -3,8 +3,6 @@
 They may be only for a log, so the script is not refused.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator, Mapping
 

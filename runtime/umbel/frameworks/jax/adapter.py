@@ -1,7 +1,5 @@
 """The adapter for JAX: parameters are a pytree, and the user's functions take one and return one."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """The adapter for Keras 3, with any of its backends."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """The callback through which a Keras script reports results of `umbel.metrics`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

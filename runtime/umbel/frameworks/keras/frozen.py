@@ -1,7 +1,5 @@
 """Finds the frozen weights of a Keras model, which are the same for `federate` and for a script."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

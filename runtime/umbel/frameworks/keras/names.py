@@ -1,7 +1,5 @@
 """The names of a Keras model's weights in a job, which are the same for `federate` and for a script."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

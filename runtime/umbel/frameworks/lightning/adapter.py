@@ -1,7 +1,5 @@
 """The adapter for Lightning, under both of its import names."""
 
-from __future__ import annotations
-
 import contextlib
 import inspect
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """The adapter for scikit-learn: a linear model or a multi-layer perceptron, alone or as the last step of a pipeline."""
 
-from __future__ import annotations
-
 import os
 import warnings
 from collections.abc import Collection, Mapping, Sequence

@@ -4,8 +4,6 @@ Without a declaration, it records the names that the estimator gets, for `umbel.
 silo's table would not do, since `train` may select or order its columns.
 """
 
-from __future__ import annotations
-
 import inspect
 import json
 from collections.abc import Sequence

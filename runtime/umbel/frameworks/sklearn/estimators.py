@@ -1,7 +1,5 @@
 """Makes estimators whose arrays exist before any data is seen."""
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Sequence
 from contextlib import AbstractContextManager

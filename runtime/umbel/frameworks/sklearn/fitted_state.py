@@ -1,7 +1,5 @@
 """Reads and sets what a fitted scikit-learn estimator or pipeline has learned, as arrays by name."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Any

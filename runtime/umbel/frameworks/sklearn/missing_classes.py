@@ -5,8 +5,6 @@ has are trained against each other, and the other rows keep the received weights
 among some of its classes, their rows alone give the probabilities.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

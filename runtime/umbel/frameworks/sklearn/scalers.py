@@ -6,8 +6,6 @@ From the second on, it uses those that the silos have sent, which are the same e
 They are sent as one more buffer of the model. Its row 0 counts the rounds, and ``buffer[1:]`` has the statistics.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any

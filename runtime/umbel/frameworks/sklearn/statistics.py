@@ -5,8 +5,6 @@ not that of the pooled data. So a scaler has one more buffer, whose rows are cho
 pooled scale. It has a column for each feature. Its first row counts the rounds that it has seen.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

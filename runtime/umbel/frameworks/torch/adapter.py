@@ -9,8 +9,6 @@ During the call it applies the strategy's additions to the gradients (`optimizer
 and adds noise (`dp_sgd`). The adapters for Lightning and transformers build on this one.
 """
 
-from __future__ import annotations
-
 import contextlib
 import importlib.util
 import sys

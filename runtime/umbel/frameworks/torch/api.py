@@ -1,7 +1,5 @@
 """The functions by which a PyTorch script enters a job, and gets its result."""
 
-from __future__ import annotations
-
 import os
 import warnings
 from collections.abc import Sequence

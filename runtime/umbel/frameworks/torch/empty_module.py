@@ -1,7 +1,5 @@
 """Makes a module without the memory of its weights, for a process that needs only their names, shapes and types."""
 
-from __future__ import annotations
-
 import logging
 import warnings
 from collections.abc import Callable

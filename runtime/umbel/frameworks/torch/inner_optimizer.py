@@ -5,8 +5,6 @@ tensors in the silo's own state. So it advances only with committed rounds, surv
 the number of ranks.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from collections.abc import Iterator

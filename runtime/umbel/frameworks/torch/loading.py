@@ -1,7 +1,5 @@
 """Copies the tensors of a job's model into a torch module, for `umbel.torch.load` and for an export."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import torch

@@ -1,7 +1,5 @@
 """A torch client that declares the loss of one example, and leaves the training loop to Umbel."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any

@@ -4,8 +4,6 @@ They are buffers, so the job's model has them too. A silo does not load those va
 The model's layout therefore needs no exception, and a silo's class weights never leave it.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping, Sequence
 

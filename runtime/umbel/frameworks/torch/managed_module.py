@@ -4,8 +4,6 @@ The weights exist once and stay on the device where the user's code has put them
 same objects. So an optimizer, a closure or a compiled graph that the script keeps goes on working.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

@@ -4,8 +4,6 @@ The clients' weights and data are stacked, so that one operation does a step for
 single client of a real silo.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial

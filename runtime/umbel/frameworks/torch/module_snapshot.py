@@ -5,8 +5,6 @@ adds do not, because the next call adds them again. The attributes and flags tha
 library would believe that its hooks are still there.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from copy import copy
 from typing import Any

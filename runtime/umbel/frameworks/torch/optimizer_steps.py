@@ -3,8 +3,6 @@
 Umbel is never given the optimizer, so it uses torch's global hooks, which run around the step of every optimizer.
 """
 
-from __future__ import annotations
-
 import inspect
 import math
 import sys

@@ -1,7 +1,5 @@
 """Lets transformers read a checkpoint, because it renames, splits and joins the tensors of many architectures."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Checks the reference model of a trainer such as TRL's `DPOTrainer`, for scripts and for `federate` alike."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 

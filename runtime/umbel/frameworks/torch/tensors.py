@@ -1,7 +1,5 @@
 """Names the tensors of a torch module, and converts them to and from the arrays of a job's model."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping
 from typing import Any

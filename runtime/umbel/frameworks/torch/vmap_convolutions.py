@@ -8,8 +8,6 @@ Convolutions and activations keep the format. Max pooling would lose it, since v
 the front. So `ChannelsLastMode` replaces it by a pooling that treats the clients as channels too.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import torch

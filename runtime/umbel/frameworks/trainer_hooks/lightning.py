@@ -6,8 +6,6 @@ runs the epochs 4 and 5. For that, a callback moves the new trainer's counters a
 Lightning has two import names with separate classes. This file imports neither, and uses that of the user's module.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import signal

@@ -1,7 +1,5 @@
 """Hooks a Hugging Face `Trainer` into a round: counts its steps, stops it at the deadline, and varies its shuffle."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The adapter for the `Trainer` of Hugging Face, and so for TRL and peft."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 from collections import defaultdict

@@ -4,8 +4,6 @@ The CRD has those rules that need neither a formula, a filter nor a column's lev
 parser, and cannot read a list of both numbers and text. On a cluster the operator checks the others.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The table of settings with which spec.results.compareWith gives no result. The CRD's rules come from it too."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from umbel.common.contracts.gain_baselines import ALONE, BEST_ALONE, INITIAL, MIN_NAMED_SILOS, MIN_SILOS

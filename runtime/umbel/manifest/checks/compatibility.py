@@ -5,8 +5,6 @@ The manifest's refusals, the CRD's rules (hack/crdgen.py) and the matrix in docs
 correct result. One that merely might not belongs in `risks`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from operator import attrgetter

@@ -4,8 +4,6 @@ The CustomResourceDefinition has the same rules in CEL (hack/crd). tests/api/com
 each of them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator
 from itertools import pairwise

@@ -3,8 +3,6 @@
 They are no risks, since the job may well be healthy.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from umbel.manifest import strategies

@@ -4,8 +4,6 @@ Every part of an expression has one kind, and an operator accepts only kinds for
 date from being averaged, and the position of a level from being used as a number.
 """
 
-from __future__ import annotations
-
 import datetime
 from collections.abc import Mapping, Sequence
 from typing import Literal

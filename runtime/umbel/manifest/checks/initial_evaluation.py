@@ -1,7 +1,5 @@
 """The table of settings with which spec.evaluation.initial would yield nothing. The CRD's rules come from it too."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from umbel.manifest.checks.compatibility import Setting

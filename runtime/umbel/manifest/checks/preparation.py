@@ -1,7 +1,5 @@
 """The table of settings that are incompatible with ``spec.prepare``. The CRD's rules come from it too."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 

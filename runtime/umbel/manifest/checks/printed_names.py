@@ -1,7 +1,5 @@
 """Refuses control characters in the names that label results, since those are printed on terminals."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 

@@ -4,8 +4,6 @@ spool.
 As with `compatibility`, the manifest's refusals and the CRD's rules come from this one table.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 A default is never refused, because a stored job cannot tell it from a value that was left out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from operator import attrgetter
 from typing import Any

@@ -3,8 +3,6 @@
 `umbel run --dry-run` prints them, and the operator's condition SettingsAtRisk has the same text.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from dataclasses import dataclass

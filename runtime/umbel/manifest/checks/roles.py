@@ -1,7 +1,5 @@
 """The table of settings that are incompatible with silos that only evaluate. The CRD's rules come from it too."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from umbel.manifest.checks.compatibility import ONLY_EVALUATES, PRIVATE_PARAMETERS, TEST_SILOS, Setting

@@ -3,8 +3,6 @@
 A script runs once in each silo, trains one model, and goes through its epochs in step with the other silos.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from operator import attrgetter
 from typing import Any

@@ -3,8 +3,6 @@
 They apply only to new jobs. The CRD has no rules for them, because it cannot tell a new job from a restored one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from umbel.common.contracts.gain_baselines import needs_trials

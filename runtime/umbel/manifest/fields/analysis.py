@@ -3,8 +3,6 @@
 `umbel.manifest.checks.analysis` checks that these fields fit together.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import Mapping, Sequence

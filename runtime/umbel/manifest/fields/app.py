@@ -1,7 +1,5 @@
 """The fields ``metadata``, ``spec.app``, ``spec.data`` and ``spec.model``."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Annotated, Any, Literal

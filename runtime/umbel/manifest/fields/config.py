@@ -1,7 +1,5 @@
 """Settings for the user's code: which values they may have, and which of them each silo is told."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Iterator, Mapping

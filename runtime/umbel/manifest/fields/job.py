@@ -17,8 +17,6 @@ The models do not compare fields with each other, and leave defaults that depend
 `umbel.job.resolve` does both, with `checks.py` and `resolve.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Annotated, Any, Literal

@@ -3,8 +3,6 @@
 `umbel run` checks the settings for a cluster too, such as resources and volumes, but does not use them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Annotated, Literal

@@ -1,7 +1,5 @@
 """``spec.prepare``: what the silos compute together before the training."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from pydantic import Field

@@ -1,7 +1,5 @@
 """Kubernetes quantities as exact numbers: 500m, 2, 1.5Gi, 1e3."""
 
-from __future__ import annotations
-
 import re
 from fractions import Fraction
 

@@ -1,7 +1,5 @@
 """The fields ``spec.rounds``, ``spec.evaluation``, ``spec.metrics``, ``spec.privacy`` and ``spec.limits``."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from typing import Annotated, Literal

@@ -4,8 +4,6 @@ Patterns are written in the common subset of Rust's and Go's regular expressions
 same text. Nothing here needs more than an OpenAPI structural schema can say.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Self
 
 from pydantic import (

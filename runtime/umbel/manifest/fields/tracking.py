@@ -1,7 +1,5 @@
 """The field ``spec.tracking``."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from pydantic import Field

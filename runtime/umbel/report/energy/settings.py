@@ -1,7 +1,5 @@
 """The assumptions from which energy and CO2e are estimated. They come from ``energy.yaml`` beside the manifest."""
 
-from __future__ import annotations
-
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Annotated, Any

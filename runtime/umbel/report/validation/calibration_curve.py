@@ -1,7 +1,5 @@
 """Reduces published score groups to the points and the smooth curve of a calibration plot."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import pairwise
 from typing import NamedTuple

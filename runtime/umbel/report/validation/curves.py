@@ -3,8 +3,6 @@
 All of them come from the one set of score groups that the server has published for each metric.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate

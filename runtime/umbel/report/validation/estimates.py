@@ -1,7 +1,5 @@
 """Lists the test silos' estimates with their intervals, overall, by subgroup and by silo."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 

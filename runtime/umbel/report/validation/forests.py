@@ -1,7 +1,5 @@
 """Draws forest plots of published values: by silo, with their heterogeneity, and by subgroup."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterator, Sequence
 

@@ -1,7 +1,5 @@
 """Writes the methods paragraph for the results of test silos. It mentions only what the job has published."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from umbel.aggregation.score_noise import DEVIATION

@@ -1,7 +1,5 @@
 """Draws a plot with two labeled axes and a legend, as SVG elements."""
 
-from __future__ import annotations
-
 import html
 from collections.abc import Sequence
 from typing import NamedTuple

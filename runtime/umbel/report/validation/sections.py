@@ -1,7 +1,5 @@
 """The report's sections on the results of test silos."""
 
-from __future__ import annotations
-
 import html
 from collections.abc import Iterator, Sequence
 

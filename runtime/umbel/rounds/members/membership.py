@@ -19,8 +19,6 @@ round's timeout.
 `umbel.rounds.queued_silos` has the longer waits for queued and paused silos.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections import Counter

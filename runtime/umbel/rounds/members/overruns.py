@@ -1,7 +1,5 @@
 """Remembers the silos that have used up an extension without a result; see `umbel.rounds.extension`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any

@@ -15,8 +15,6 @@ has sent a result or a failure.
 Nothing is kept about a device once it has left, except until the next round opens if it has left during the last one.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Collection, Mapping, Sequence

@@ -4,8 +4,6 @@ Only the clients that take part in the open round or evaluation are held in memo
 numbers below the size of the population.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 import random

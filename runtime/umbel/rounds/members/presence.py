@@ -4,8 +4,6 @@ A device takes part only while it is idle, charging and on an unmetered network.
 the hour of the day. A device that was selected is not selected again for a while.
 """
 
-from __future__ import annotations
-
 import hashlib
 import heapq
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Tracks which silos are between two allocations of their cluster, and which have paused."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Collection, Container

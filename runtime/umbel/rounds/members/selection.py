@@ -4,8 +4,6 @@ Some members never answer, so more of them are invited than updates are wanted: 
 updates with 95 % probability. A fixed surplus would be too small for small cohorts and wasteful for large ones.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Mapping

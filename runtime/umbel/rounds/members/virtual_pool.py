@@ -5,8 +5,6 @@ the devices. Before each round, enough devices arrive to meet the pace's target 
 does not depend on the population. They are drawn from the eligible devices that were not told to stay away.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any

@@ -3,8 +3,6 @@
 alone/<silo>/  the trial's log, its model, and its metrics, which a resumed run does not compute again
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shutil

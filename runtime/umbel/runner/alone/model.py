@@ -1,7 +1,5 @@
 """Writes the model that a silo has trained alone, with a record like that of its copy of a job's model."""
 
-from __future__ import annotations
-
 from importlib.metadata import version
 from pathlib import Path
 

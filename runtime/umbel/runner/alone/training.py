@@ -1,7 +1,5 @@
 """Trains one silo alone. That is the simulation's baseline `local`, with this silo as its only one."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace

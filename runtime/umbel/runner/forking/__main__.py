@@ -4,8 +4,6 @@ It imports the modules, and then answers the messages on the socket until that i
 the folders with the user's modules.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import gc

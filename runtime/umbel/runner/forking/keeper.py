@@ -4,8 +4,6 @@ The two speak lines of JSON over a connection of their own. The request comes fi
 pid once it is ready for signals, and the keeper adds the exit code when the process and all its workers have ended.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import select

@@ -1,7 +1,5 @@
 """Makes a fork look like a process that has just started, both to its own code and to tools such as `ps`."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import fcntl

@@ -1,7 +1,5 @@
 """Starts and ends the fork servers of a run."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import json

@@ -1,7 +1,5 @@
 """Estimates how many bytes a round sends, how long it takes, and which resources the job needs."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -4,8 +4,6 @@ A simulation's clients do the training, so the messages are those of a job. It c
 may use this process afterward.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace

@@ -4,8 +4,6 @@ The script is imported in a child process, ``python -m umbel.runner.planning.inf
 the data of the first silos and makes the model. It trains only with ``--try-train``, since `train` may write files.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

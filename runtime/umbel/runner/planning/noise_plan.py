@@ -1,7 +1,5 @@
 """Says for ``--dry-run`` how a job spends its privacy budget, and how much noise that means."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import sys

@@ -1,7 +1,5 @@
 """Checks the options of `umbel run` before anything is written or started."""
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

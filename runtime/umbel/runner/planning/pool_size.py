@@ -1,7 +1,5 @@
 """Compares a pool's population with what its job needs under ``maxParticipations``."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 

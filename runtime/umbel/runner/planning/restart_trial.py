@@ -3,8 +3,6 @@
 It simulates a few rounds twice, the second time with a restart of every script after every training.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """Says how long a round takes beside its training: over the silos' links, and in codecs, sums and disks."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The file with which a silo on another machine joins a run."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from importlib import metadata

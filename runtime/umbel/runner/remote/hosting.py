@@ -1,7 +1,5 @@
 """Hosts a run for remote silos: checks the options, writes the bundles, and reports which silos have not joined."""
 
-from __future__ import annotations
-
 import errno
 import ipaddress
 import os

@@ -1,7 +1,5 @@
 """A remote silo's side of a run: checks this machine against the bundle, and keeps the silo's client alive."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Reads the jobs of a comparison, and checks everything that can be checked before the first simulation."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Hashable, Iterator, Mapping, Sequence

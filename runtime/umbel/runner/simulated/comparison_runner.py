@@ -1,7 +1,5 @@
 """Runs the simulations of a comparison, for `umbel compare` and `umbel.compare`, and writes its page."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import re

@@ -1,7 +1,5 @@
 """Notes how a simulation makes its models, for their records."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from umbel.algorithms import create

@@ -1,7 +1,5 @@
 """Writes the models of the clients that ``clientState.write`` names, where `umbel run` leaves those of real silos."""
 
-from __future__ import annotations
-
 from umbel.client.storage.best_personal import BEST
 from umbel.client.storage.tensor_files import write_tensors
 from umbel.runner.directory import RunDirectory

@@ -1,7 +1,5 @@
 """Runs a job's program and its silos in this process, for `umbel simulate`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Runs a simulation for `umbel simulate` and `umbel.simulate`, and writes its model, history and report."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import logging

@@ -5,8 +5,6 @@ the rounds since then are simulated again. `umbel.simulation.snapshot` has the f
 their objects, which no other release can read: such a simulation begins at round 1 again.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import json

@@ -4,8 +4,6 @@ These checks are not part of `prepare`, because a report is written from the sam
 neither the data nor the memory.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import resource

@@ -1,7 +1,5 @@
 """A sweep: one job with every combination of some values of its fields."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import math

@@ -1,7 +1,5 @@
 """Implements `umbel.script.attach` with callbacks, because a trainer owns its training loop. Start with `run`."""
 
-from __future__ import annotations
-
 import importlib
 from collections.abc import Callable
 from typing import Any

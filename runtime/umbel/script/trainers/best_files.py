@@ -5,8 +5,6 @@ path. So each of our checkpoints has a copy of them. As long as they stay the be
 file.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """What a silo knows about its trainer's best weights, for the closing round; see `umbel.rounds.scripts`."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

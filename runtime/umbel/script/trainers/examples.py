@@ -1,7 +1,5 @@
 """Counts the examples in a trainer's data. Their number is the silo's weight in the average."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from typing import Any

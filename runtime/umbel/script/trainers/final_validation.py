@@ -8,8 +8,6 @@ compute the others and to call `report` itself. So they are held back, and sent 
 unanswered when the script ends, or asks for a closing round.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, Protocol
 

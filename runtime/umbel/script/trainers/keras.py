@@ -4,8 +4,6 @@ Keras' own checkpoints lack the random generators of its layers and the state of
 all variables of the model and its optimizer, and what the callbacks that follow a metric have counted.
 """
 
-from __future__ import annotations
-
 import contextlib
 import inspect
 import math

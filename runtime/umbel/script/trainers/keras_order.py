@@ -5,8 +5,6 @@ restart, and after an epoch that a deadline has cut short, it would repeat an ea
 train on the same first rows in every round. Keras has no public way to reach that number.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any

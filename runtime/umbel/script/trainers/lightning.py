@@ -5,8 +5,6 @@ epoch's start or at a certain batch, or to validate before the first epoch. Thes
 tests of deadlines, restarts and the initial model fail if that changes.
 """
 
-from __future__ import annotations
-
 import contextlib
 import importlib
 import inspect

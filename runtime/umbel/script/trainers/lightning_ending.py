@@ -1,7 +1,5 @@
 """What the end of Lightning's training needs: its best checkpoint, and a call of `validate` that follows `fit`."""
 
-from __future__ import annotations
-
 import functools
 import inspect
 from collections.abc import Callable, Mapping

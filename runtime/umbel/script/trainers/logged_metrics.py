@@ -1,7 +1,5 @@
 """Finds the job's metrics among those that a trainer logs."""
 
-from __future__ import annotations
-
 import pickle
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any

@@ -3,8 +3,6 @@
 The checks read only settings, so a refusal tells the hub nothing about the data.
 """
 
-from __future__ import annotations
-
 import importlib.util
 from collections.abc import Iterable, Iterator
 from typing import Any

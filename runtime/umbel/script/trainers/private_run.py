@@ -11,8 +11,6 @@ It differs from an ordinary `TrainerRun` in four ways:
 Once the training has spent the budget, a call that asks for more sends nothing, and the job ends with a warning.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import shutil

@@ -5,8 +5,6 @@ optimizer step, Umbel draws one Poisson batch, and calls the trainer's `compute_
 example is padded, and the loss cannot mix examples. The private ``_prepare_inputs`` moves each to the device.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Its callbacks may stop the training or send what they see to a tracker, so they get only noisy values.
 """
 
-from __future__ import annotations
-
 import functools
 import math
 from collections.abc import Callable

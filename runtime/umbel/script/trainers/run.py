@@ -29,8 +29,6 @@ as by loading the best ones, a closing round sends them, which leads to EXCHANGE
 And a run that is left in EXCHANGED may get its metrics from a `FinalValidation`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@ The trainer gives each batch the weight of its rows, and the job would do the sa
 different lengths, that is not the loss of any set of tokens.
 """
 
-from __future__ import annotations
-
 import functools
 from typing import Any
 

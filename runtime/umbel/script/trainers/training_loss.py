@@ -1,7 +1,5 @@
 """The mean loss of a trainer's steps in one round."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from umbel.script.client_link import ClientLink

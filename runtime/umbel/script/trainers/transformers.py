@@ -4,8 +4,6 @@ The checkpoint comes from the private ``_save_checkpoint``, and the test of rest
 ``control.should_save`` would change which of the script's own checkpoints is the best one, and which are deleted.
 """
 
-from __future__ import annotations
-
 import copy
 import functools
 import inspect

@@ -1,7 +1,5 @@
 """Collects the metrics of one evaluation of Hugging Face's `Trainer`, from all of its datasets and callbacks."""
 
-from __future__ import annotations
-
 import copy
 import functools
 from collections.abc import Callable, Mapping

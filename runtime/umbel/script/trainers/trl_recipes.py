@@ -1,7 +1,5 @@
 """What packing, QLoRA and DPO need in a job. TRL is recognized by its public attributes, and is never imported."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import torch

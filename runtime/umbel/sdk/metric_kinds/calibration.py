@@ -1,7 +1,5 @@
 """Computes calibration statistics from a histogram of probabilities that has both outcomes."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The kinds of metrics that are areas under a curve: the AUC and average precision."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

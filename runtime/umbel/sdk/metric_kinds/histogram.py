@@ -1,7 +1,5 @@
 """The histogram of scores by outcome, from which the ROC curve and calibration are computed."""
 
-from __future__ import annotations
-
 import math
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The 95 % confidence intervals that several kinds of metrics share. A server has no SciPy."""
 
-from __future__ import annotations
-
 import functools
 import math
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ Empty cells are sent too, to hide which ones exist. The silos agree on a *size* 
 them. Sizes double from ``min_size`` on, so that they tell little about a silo's rows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The kinds of metrics whose cells are four real numbers, with the keys 0 to 3."""
 
-from __future__ import annotations
-
 import math
 import sys
 from abc import abstractmethod

@@ -4,8 +4,6 @@ No count in a figure lies between 0 and the privacy threshold. A ratio's numerat
 its interval.
 """
 
-from __future__ import annotations
-
 import math
 from abc import abstractmethod
 from typing import NamedTuple

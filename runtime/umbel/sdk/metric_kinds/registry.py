@@ -1,7 +1,5 @@
 """Finds a kind of metric by the name under which silos send it."""
 
-from __future__ import annotations
-
 import functools
 import re
 

@@ -8,8 +8,6 @@ split the sum of p(1 − p) equally. That sum is the variance of a group's event
 the sampling error in every group.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from umbel.common.merging_runs import merge_runs

@@ -4,8 +4,6 @@ Each call is checked before it reaches the round engine: first the identity, whi
 the membership, and then the content. Silo names never appear in a log, a count or an error.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from concurrent.futures import Executor

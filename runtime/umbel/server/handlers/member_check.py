@@ -1,7 +1,5 @@
 """Refuses calls that do not belong to the job, and counts them."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from umbel.server.telemetry.traffic import Traffic

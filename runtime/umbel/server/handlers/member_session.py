@@ -5,8 +5,6 @@ send messages until one of them ends the session. This course is the same for tr
 subclasses, `TrainingSession` and `QuestionSession`, say what a Welcome holds and what the later messages mean.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from abc import ABC, abstractmethod

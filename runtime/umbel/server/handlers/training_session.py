@@ -4,8 +4,6 @@ The server sends the silo tasks. The silo may decline a task, declare another nu
 stored the final model.
 """
 
-from __future__ import annotations
-
 from umbel.aggregation.single_updates import SingleUpdateStrategy
 from umbel.algorithms.algorithm import Algorithm
 from umbel.common.contracts.failure_codes import UPDATE_OUT_OF_RANGE

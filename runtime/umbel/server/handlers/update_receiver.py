@@ -4,8 +4,6 @@ An update is checked in this order: its header, its length, its digest, its valu
 Only then does the round engine get it. If the engine counts it, it is added to the sum.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Collection
 from concurrent.futures import Executor

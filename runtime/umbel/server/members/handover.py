@@ -5,8 +5,6 @@ reconnecting. After that time plus `ASK_SECONDS`, it waits only for members that
 member gets one timeout of a round to be started again and to ask. This module does no IO.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections import defaultdict

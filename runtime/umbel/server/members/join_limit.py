@@ -3,8 +3,6 @@
 The limit is for the whole pool, because a device can draw a new name at any time. Nothing is kept about a device.
 """
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Callable

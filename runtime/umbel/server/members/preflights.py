@@ -4,8 +4,6 @@ A silo's preflight runs between the Welcome and Declare messages, so a client wi
 client whose preflight fails ends its session, and reports the reason in a new session.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Protocol

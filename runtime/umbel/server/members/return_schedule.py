@@ -5,8 +5,6 @@ with a minute. A pool of 100,000 would then make 1,700 TLS handshakes per second
 and would go on doing so for as long as the first rounds or a suspension last.
 """
 
-from __future__ import annotations
-
 import heapq
 import random
 

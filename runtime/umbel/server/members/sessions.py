@@ -1,7 +1,5 @@
 """The open sessions with clients, and which silos have stored the final model."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field

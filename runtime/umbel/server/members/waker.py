@@ -1,7 +1,5 @@
 """Tracks whether an operator wakes paused silos. Without one, a silo that pauses would never come back."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable

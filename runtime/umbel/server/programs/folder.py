@@ -4,8 +4,6 @@
 ``results/``: result.json and the program's other files, which are kept only if the job is Complete.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 from dataclasses import asdict

@@ -5,8 +5,6 @@ does. Its result stays there, and no later start asks the silos again. If it fai
 succeeds, its server closes without a word, and the silos find the training when they reconnect.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from functools import partial

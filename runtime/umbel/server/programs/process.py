@@ -1,7 +1,5 @@
 """Runs the job's program in a process of its own, which can be stopped and cannot see single answers."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -1,7 +1,5 @@
 """Carries out what the `QuestionEngine` decides: sends questions to the silos' sessions, and collects their answers."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The calls that silos make to the server of a job with a program."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, AsyncIterator, Callable

@@ -1,7 +1,5 @@
 """The session of one silo in a job with a program: the server sends questions, and the silo answers them."""
 
-from __future__ import annotations
-
 import json
 
 from umbel.common.contracts.protocol_features import QUESTIONS

@@ -1,7 +1,5 @@
 """Runs a job with a program: connects the parts of the server, opens its ports, and ends when the job has ended."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

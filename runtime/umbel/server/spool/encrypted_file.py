@@ -1,7 +1,5 @@
 """Keeps one update on a disk, in a form that only this process can read."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

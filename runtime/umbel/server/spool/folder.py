@@ -1,7 +1,5 @@
 """Creates the spool's files. They have no names, so the kernel frees them when the server ends, however it ends."""
 
-from __future__ import annotations
-
 import mmap
 import os
 import shutil

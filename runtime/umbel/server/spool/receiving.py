@@ -1,7 +1,5 @@
 """Receives updates into the spool, and decodes them there. All silos upload at once, since none needs a buffer."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 

@@ -4,8 +4,6 @@ The copy is a hard link to the model file of a checkpoint, which never changes. 
 Other copies, such as one that a crash has left, are removed when a round with a new best model is released.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Mapping

@@ -10,8 +10,6 @@ complete. ``state.json`` has digests of all its files, by which a file that was 
 checkpoint before the newest one is kept too. Between commits only ``state.json`` is replaced.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import hashlib

@@ -1,7 +1,5 @@
 """Checks a checkpoint against the job that is about to use it: after a restart, `--resume` or ``spec.continueFrom``."""
 
-from __future__ import annotations
-
 import json
 
 from umbel.job import FederatedJob

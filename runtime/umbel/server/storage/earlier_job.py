@@ -1,7 +1,5 @@
 """Takes over the last checkpoint, the history and the best model of the job that ``spec.continueFrom`` names."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from collections.abc import Mapping

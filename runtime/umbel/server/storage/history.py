@@ -4,8 +4,6 @@ The state file has the last rounds too. At start, rounds that are missing at the
 there.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Mapping, Sequence

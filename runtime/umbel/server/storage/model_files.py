@@ -1,7 +1,5 @@
 """Maps the tensors of a model that another program may have written, from one file or from shards."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 fsspec gives access to object stores. Its drivers read their credentials from the environment.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import math

@@ -1,7 +1,5 @@
 """Takes back the last step of a job that has ended, so that it can go on: a closing round, or a failed evaluation."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Reads the index of a sharded safetensors checkpoint, as `save_pretrained` of transformers writes it."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

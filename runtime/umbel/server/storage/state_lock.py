@@ -4,8 +4,6 @@ A file lock keeps out a second server while the first server runs. On a network 
 server epoch then shows which server started later, and the earlier server can no longer write.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 from pathlib import Path

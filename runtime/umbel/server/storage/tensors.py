@@ -4,8 +4,6 @@ The buffer of a model has the same layout as the data in its file. The digest is
 full disk raises OSError here, which it does not in the safetensors library.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterable, Mapping

@@ -3,8 +3,6 @@
 It works in memory. The checkpoint changes only when the server writes its state again, which is atomic.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -4,8 +4,6 @@ A limit holds for all processes of the container, so the use is read from the co
 a group, the limit is the machine's, and the use is that of the process alone, from the library's `ProcessCollector`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import Iterator

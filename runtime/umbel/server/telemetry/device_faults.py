@@ -4,8 +4,6 @@ The server cannot recognize a device, so these are counts of events. As for silo
 round is released.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Any

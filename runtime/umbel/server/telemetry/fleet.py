@@ -2,8 +2,6 @@
 their certificate expires. No device is named. All times are Unix times, so that they outlive the process.
 """
 
-from __future__ import annotations
-
 import heapq
 import json
 import math

@@ -5,8 +5,6 @@ log by accident. For a library's message, only the place in the code is logged, 
 data.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import logging

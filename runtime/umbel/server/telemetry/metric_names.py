@@ -1,7 +1,5 @@
 """The names, labels and label values of all metrics of the server. No other metric can be exported."""
 
-from __future__ import annotations
-
 import platform
 from dataclasses import dataclass, field
 from importlib.metadata import version

@@ -4,8 +4,6 @@ Numbers that come from members are collected in `Traffic` and `RoundRecord`, and
 published. This happens on the event loop, which also answers Prometheus, so that no answer contains half of a round.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from collections.abc import Mapping, Sequence

@@ -5,8 +5,6 @@ of the released rounds, so that they agree. Only the `SiloTable` describes singl
 Results by silo are only in ``history.jsonl``, ``initial.jsonl`` and the state file.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

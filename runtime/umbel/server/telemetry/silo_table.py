@@ -9,8 +9,6 @@ failures appear only when a round is released. Which silos missed a round, or ev
 job has ended.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace

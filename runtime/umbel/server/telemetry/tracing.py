@@ -5,8 +5,6 @@ OTEL_EXPORTER_OTLP_ENDPOINT says where to; OpenTelemetry's other variables work 
 the server does not start. With UMBEL_TRACES=IfInstalled, which a hub sets for all its jobs, it runs without traces.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Protocol

@@ -3,8 +3,6 @@
 They are not published at once, because a number that changes when an update arrives would show which silo has sent it.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass, field, replace
 

@@ -4,8 +4,6 @@ The file has only what was released, and is also the queue: a tracker that was u
 tracker has its own thread, so no round waits for it.
 """
 
-from __future__ import annotations
-
 import json
 import threading
 import time

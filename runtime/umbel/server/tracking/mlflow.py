@@ -1,7 +1,5 @@
 """One MLflow run for a job. A server that restarts finds it again by a tag."""
 
-from __future__ import annotations
-
 import os
 import re
 import tempfile

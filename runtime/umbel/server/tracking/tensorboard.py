@@ -1,7 +1,5 @@
 """One folder for a job below TensorBoard's log directory, with one event file and the final model."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Sequence
 from pathlib import Path

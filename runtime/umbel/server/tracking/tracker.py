@@ -1,7 +1,5 @@
 """The interface of an experiment tracker, and what it is told of a job and of its rounds."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path

@@ -5,8 +5,6 @@ If an upload breaks off, the bytes that have arrived are kept, and the silo's ne
 dropped when the round closes, or when others need the buffer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -9,8 +9,6 @@ any more.
 These are pure functions. Times are in seconds.
 """
 
-from __future__ import annotations
-
 import heapq
 import math
 from collections.abc import Iterable, Sequence

@@ -5,8 +5,6 @@ encoded update is received into a small buffer of its own length, and needs a wh
 buffers always leave room for one whole buffer, so that they cannot block each other.
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 import itertools

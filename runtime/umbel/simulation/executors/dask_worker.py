@@ -5,8 +5,6 @@ numbers, so that the user's code would get others in every simulation, and both 
 answers are passed on as they are, without reading them.
 """
 
-from __future__ import annotations
-
 import tempfile
 import threading
 from collections.abc import Mapping

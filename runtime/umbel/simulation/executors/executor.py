@@ -1,7 +1,5 @@
 """Does the work of virtual clients in a process that the simulation has started, here or on another machine."""
 
-from __future__ import annotations
-
 import logging
 from dataclasses import dataclass, replace
 from typing import Any

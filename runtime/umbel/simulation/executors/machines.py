@@ -1,7 +1,5 @@
 """Where the virtual clients of a simulation train: in this process, in several ones, or on a Dask cluster."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 

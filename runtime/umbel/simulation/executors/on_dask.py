@@ -7,8 +7,6 @@ Every task costs Dask some milliseconds, and so does every result that is fetche
 tasks, which are given together, and their results are fetched together.
 """
 
-from __future__ import annotations
-
 import pickle
 import uuid
 from collections import deque

@@ -1,7 +1,5 @@
 """The common part of clients that train in other processes, on this machine or on others."""
 
-from __future__ import annotations
-
 import math
 from abc import abstractmethod
 from collections.abc import Generator, Iterable, Sequence

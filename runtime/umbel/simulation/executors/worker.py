@@ -4,8 +4,6 @@ It gets a `WorkerSetup` over the socket with this descriptor, and then work, whi
 second argument names the folder for its working directory.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

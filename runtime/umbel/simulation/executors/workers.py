@@ -4,8 +4,6 @@ The results are the same as those of one process. They are taken in the order in
 random numbers of a client depend on its name.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

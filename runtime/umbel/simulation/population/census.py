@@ -1,7 +1,5 @@
 """Counts the examples of virtual clients. Some may have none, as after a skewed partition, but not too many."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from umbel.rounds.reasons import small_test_silo

@@ -1,7 +1,5 @@
 """Decides when each invited client answers, in virtual time. The seed and the client's name determine it."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 from collections.abc import Callable, Sequence

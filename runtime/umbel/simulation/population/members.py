@@ -1,7 +1,5 @@
 """Makes the members of a simulated job, from which the round engine selects."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from umbel.rounds.members.membership import Membership

@@ -1,7 +1,5 @@
 """Reads the cells of a column of dates."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterable

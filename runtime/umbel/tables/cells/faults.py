@@ -1,7 +1,5 @@
 """Says why a cell cannot be converted, and what to change."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 

@@ -1,7 +1,5 @@
 """Reads the cells of a column that has levels."""
 
-from __future__ import annotations
-
 import math
 
 from umbel.tables.cells.faults import BadCell, explain_bad_number

@@ -1,7 +1,5 @@
 """The texts, numbers and dates that stand for a missing value."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pyarrow as pa

@@ -1,7 +1,5 @@
 """Loads ods sheets from their XML. calamine would expand the runs of empty cells, and hide the errors of formulas."""
 
-from __future__ import annotations
-
 import datetime
 import itertools
 import re

@@ -1,7 +1,5 @@
 """A loaded sheet, whatever its format. Rows and columns are counted from 0."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Keeps the raised digits of formatted text apart, so that 12 with the footnote mark 1 is not read as 121."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from umbel.tables.columns import tidy

@@ -1,7 +1,5 @@
 """Loads xls sheets with xlrd, which does not pad rows to a rectangle, and tells errors from empty cells."""
 
-from __future__ import annotations
-
 import contextlib
 import datetime
 import io

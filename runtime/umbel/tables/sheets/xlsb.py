@@ -3,8 +3,6 @@
 The record types are those of Microsoft's specification [MS-XLSB].
 """
 
-from __future__ import annotations
-
 import io
 import itertools
 import shutil

@@ -6,8 +6,6 @@ their places. Either way, calamine alone decides what is a number, a date or tex
 empty cell, so these are looked up in the sheet's XML.
 """
 
-from __future__ import annotations
-
 import datetime
 import io
 import math

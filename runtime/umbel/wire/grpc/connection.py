@@ -1,7 +1,5 @@
 """The client's side of the gRPC transport. A received model is copied straight into the caller's buffer."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import copy

@@ -6,8 +6,6 @@ left enabled needs an RSA key, so no handshake of TLS 1.2 can succeed. grpcio re
 TLS context. Therefore it is set before grpcio is imported.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 

@@ -4,8 +4,6 @@ On a client's channel for transfers it has two minutes, because there the PING w
 may be megabytes on a slow link. A lost server is noticed earlier on the session's channel.
 """
 
-from __future__ import annotations
-
 ASK_MS = 20_000
 ANSWER_MS = 10_000
 OPTIONS: list[tuple[str, int]] = [

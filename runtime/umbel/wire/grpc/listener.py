@@ -1,7 +1,5 @@
 """The server's side of the gRPC transport: checks identity and frames, then calls the `Service`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing

@@ -1,7 +1,5 @@
 """``grpcs://``: the default transport, gRPC over TLS 1.3 with certificates on both sides."""
 
-from __future__ import annotations
-
 from umbel.wire.credentials import Credentials
 from umbel.wire.grpc.connection import GrpcConnection
 from umbel.wire.transport import Limits, Listener, Service, TransportError

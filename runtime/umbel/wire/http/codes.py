@@ -1,8 +1,6 @@
 """What both sides of the HTTP transport agree on: the status for each code of a refusal, as in
 docs/reference/http.md, and two headers."""
 
-from __future__ import annotations
-
 STATUS = {
     "INVALID_ARGUMENT": 400,
     "UNAUTHENTICATED": 401,

@@ -4,8 +4,6 @@ A caller that speaks both versions gets HTTP/1.1, which costs less. So this is f
 HTTP/2 only. `h2` does the frames. This module passes requests and answers on, and obeys the flow control.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

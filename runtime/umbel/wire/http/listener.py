@@ -1,7 +1,5 @@
 """The server's side of the HTTP/1.1 transport: checks identity, sizes and paths, then calls the `Service`."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import socket

@@ -1,7 +1,5 @@
 """Sends the model over HTTP. A client may ask for a range of it, and the entity tag is the model's digest."""
 
-from __future__ import annotations
-
 import asyncio
 
 from aiohttp import web

@@ -1,7 +1,5 @@
 """Keeps a proxy's password out of errors. Every aiohttp session that may use a proxy has this middleware."""
 
-from __future__ import annotations
-
 import aiohttp
 
 from umbel.wire import refused_passwords

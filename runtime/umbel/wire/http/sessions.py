@@ -4,8 +4,6 @@ The server numbers its messages from 1, and the client requests one after the ot
 it confirms the previous one, so an answer that was lost with a connection is sent again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import Counter

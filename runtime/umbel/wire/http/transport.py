@@ -1,8 +1,6 @@
 """``https://``: HTTP/1.1 over TLS 1.3 with certificates on both sides, for clients and networks that do not support
 gRPC."""
 
-from __future__ import annotations
-
 from umbel.wire.credentials import Credentials
 from umbel.wire.http.connection import HttpConnection
 from umbel.wire.http.listener import HttpListener

@@ -5,8 +5,6 @@
 The length of every part is known beforehand, so the body's length is too, and a body that ends early is noticed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 

@@ -1,7 +1,5 @@
 """The bins that the server chooses from counts."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The step `trees`, with its silos in one process. Expected values come from xgboost and scikit-learn."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import re

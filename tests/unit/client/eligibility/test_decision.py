@@ -1,7 +1,5 @@
 """Rules and facts in, the reason against taking part out."""
 
-from __future__ import annotations
-
 import datetime
 import zoneinfo
 from typing import Any

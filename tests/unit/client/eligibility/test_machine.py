@@ -1,7 +1,5 @@
 """Measurements of the machine, from copies of the kernel's files, and once from this machine's own."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Eligibility rules from a file or from the command line, and the messages for invalid ones."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """``python -m frameworks.second_device.checks LIBRARY``: compares training on the device of backend.cpp and the CPU."""
 
-from __future__ import annotations
-
 import copy
 import os
 import sys

@@ -1,7 +1,5 @@
 """Builds the device of backend.cpp and makes it known to torch, for the checks and for a benchmark."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 from types import ModuleType

@@ -3,8 +3,6 @@
 torch cannot forget a device, so the checks run in a process of their own.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,8 +1,6 @@
 """A silo with manual approval: the real agent, commands and state directory. Its hub is in memory and signs no
 certificates, so no client process starts."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

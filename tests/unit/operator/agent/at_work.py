@@ -1,7 +1,5 @@
 """The whole agent with real workers, and a hub and a silo in memory."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import time

@@ -1,8 +1,6 @@
 """Silos without a cluster, in memory: a state directory, processes or a scheduler's queue, and an agent's passes over
 them. A pass may be interrupted anywhere, as if the agent were killed."""
 
-from __future__ import annotations
-
 import itertools
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A silo's cluster in memory, from which an agent is removed."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 from unit.operator.agent.silo import ended, pod, site_file

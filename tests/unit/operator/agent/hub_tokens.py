@@ -1,7 +1,5 @@
 """Tokens and kubeconfigs for an agent's access to its hub."""
 
-from __future__ import annotations
-
 import base64
 import json
 from pathlib import Path

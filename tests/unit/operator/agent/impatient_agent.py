@@ -1,7 +1,5 @@
 """Lets an agent try again without its usual pauses."""
 
-from __future__ import annotations
-
 from umbel_operator.agent.values.backend_error import BackendError
 
 

@@ -1,7 +1,5 @@
 """Terms with masks or noise, and a silo that decides about them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from dataclasses import replace

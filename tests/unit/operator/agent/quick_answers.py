@@ -1,7 +1,5 @@
 """Lets an agent notice its administrator's answers at once."""
 
-from __future__ import annotations
-
 import pytest
 from unit.operator.agent.impatient_agent import Impatient
 

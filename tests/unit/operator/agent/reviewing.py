@@ -1,7 +1,5 @@
 """A silo whose administrator reviews images."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

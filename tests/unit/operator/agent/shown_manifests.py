@@ -1,7 +1,5 @@
 """Manifests for the page of a job that does not exist yet."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

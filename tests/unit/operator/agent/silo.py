@@ -1,7 +1,5 @@
 """A silo in memory: a hub that signs certificates, a cluster that stores objects, and an agent's passes over them."""
 
-from __future__ import annotations
-
 import base64
 import datetime
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The first message of a real TLS client."""
 
-from __future__ import annotations
-
 import contextlib
 import ssl
 

@@ -1,7 +1,5 @@
 """Backups of small hubs, for the tests of backups and restores."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 
 from umbel.wire import pki

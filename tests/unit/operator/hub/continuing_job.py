@@ -1,7 +1,5 @@
 """A hub with a job that continues an earlier one."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Jobs whose servers are exposed in a given way."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from unit.operator.hub.world import federated_job

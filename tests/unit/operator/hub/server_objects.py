@@ -1,7 +1,5 @@
 """The objects that the operator makes for a job's server."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from unit.operator.hub.world import SETTINGS, UID, federated_job

@@ -1,7 +1,5 @@
 """What the operator sends to a server, over real TLS, and how it finds its version."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

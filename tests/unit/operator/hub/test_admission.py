@@ -1,7 +1,5 @@
 """How long a job waits for approvals, and what it needs for its turn."""
 
-from __future__ import annotations
-
 import pytest
 from manifests import silo_entries
 

@@ -1,7 +1,5 @@
 """The federation's certificate authority: which certificates it signs, for which names, and how often."""
 
-from __future__ import annotations
-
 import time
 from base64 import b64encode
 from typing import Any

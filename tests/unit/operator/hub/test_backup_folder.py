@@ -1,7 +1,5 @@
 """Which backups a folder keeps, which one is restored, and what the operator reports about them."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

@@ -1,7 +1,5 @@
 """`umbel status` names the real cause for which a job stands still, and who can remove it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

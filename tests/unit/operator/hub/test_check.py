@@ -1,7 +1,5 @@
 """What `umbel hub check` reports about a hub with faults."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import AsyncMock
 

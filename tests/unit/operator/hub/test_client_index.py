@@ -1,7 +1,5 @@
 """The index knows from their labels which FederatedClients a job has."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The hub's `commonLabels` reach a running job's objects without restarting its server, and change nothing else."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from typing import Any

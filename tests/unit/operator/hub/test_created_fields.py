@@ -1,7 +1,5 @@
 """What was written when an object was created can be removed by a later apply."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from umbel_operator.hub.control.created_fields import with_one_apply

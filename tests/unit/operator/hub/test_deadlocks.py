@@ -1,7 +1,5 @@
 """Which job yields when jobs are queued in Kubernetes silos where others run."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 

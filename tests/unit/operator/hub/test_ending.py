@@ -1,7 +1,5 @@
 """The end of a job."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

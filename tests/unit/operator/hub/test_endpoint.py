@@ -1,7 +1,5 @@
 """The address that silos dial."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """What the plan executor deletes on its own. The API server is in memory; tests/api has a real one."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import AsyncMock, Mock
 

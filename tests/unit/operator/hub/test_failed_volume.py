@@ -1,7 +1,5 @@
 """What a failed job notes on its model volume."""
 
-from __future__ import annotations
-
 import json
 
 from umbel_operator.api import names

@@ -1,7 +1,5 @@
 """A failure code in a job's status, and in `umbel status`."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The daemon that kopf runs for each job."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Invalid specs: a new job fails, and a running one continues with its earlier spec."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

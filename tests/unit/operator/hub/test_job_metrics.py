@@ -1,7 +1,5 @@
 """The values of the operator's metrics about a job, which contain nothing that is not declared."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Which agents may join and which may renew, for all requests in any order."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The join service keeps answering while its certificate is replaced, and counts requests by caller."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """The operator starts kopf again when kopf gives up after an error."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """An edit of a job that has ended changes nothing, and the job says so."""
 
-from __future__ import annotations
-
 import copy
 from typing import Any
 

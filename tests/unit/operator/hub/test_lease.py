@@ -1,7 +1,5 @@
 """What the operator logs about its Lease. The tests with an API server are in tests/api."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

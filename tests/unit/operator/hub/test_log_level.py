@@ -1,7 +1,5 @@
 """The hub's log level reaches a server through its ConfigMap, so that no pod restarts."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """A job with rounds of hours: edits of its timeouts, the times and warnings in its status, and its long end."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

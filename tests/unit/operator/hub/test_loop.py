@@ -1,7 +1,5 @@
 """What wakes a job's loop, and what a loop waits for."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """How often a job is read although no watch reports a change, and when that causes a decision."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Container
 from types import SimpleNamespace

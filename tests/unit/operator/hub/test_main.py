@@ -1,7 +1,5 @@
 """The operator process starts all its parts, and ends all of them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from typing import Any

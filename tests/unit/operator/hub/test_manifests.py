@@ -1,7 +1,5 @@
 """The objects of a job: what the server's pod may do, and which connections are allowed."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """A new reason takes one row. The manual, the status, Events, both sides' metrics and `umbel status` follow from it."""
 
-from __future__ import annotations
-
 import runpy
 from collections.abc import Iterator
 from pathlib import Path

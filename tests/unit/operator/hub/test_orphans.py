@@ -1,7 +1,5 @@
 """FederatedClients whose job does not exist any more are deleted, and no others."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection
 from typing import Any

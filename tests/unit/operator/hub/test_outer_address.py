@@ -1,7 +1,5 @@
 """What silos are told about the hub's addresses."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from types import SimpleNamespace

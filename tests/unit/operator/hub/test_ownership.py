@@ -1,7 +1,5 @@
 """Objects of others are left alone although they have names that a job needs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Which key the operator tells a server to admit for a silo."""
 
-from __future__ import annotations
-
 import hashlib
 import subprocess
 from dataclasses import replace

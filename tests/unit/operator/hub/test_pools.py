@@ -1,7 +1,5 @@
 """The hub shows a pool's devices, and keeps the server of its Complete job for the handover."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from unit.operator.hub.continuing_job import Later

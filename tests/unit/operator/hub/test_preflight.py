@@ -1,7 +1,5 @@
 """Silos are told to put off the debit of their ledgers until the server says that the preflight has passed."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

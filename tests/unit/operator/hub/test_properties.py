@@ -1,7 +1,5 @@
 """Properties of the passes over a job that hold for any events in any order."""
 
-from __future__ import annotations
-
 import copy
 import json
 from typing import Any

@@ -1,7 +1,5 @@
 """What a job's status, its Events and the commands say about queued silos."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """The silos that a job needs: test silos are not among them, and a preparation needs all the others."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

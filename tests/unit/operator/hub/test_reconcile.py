@@ -1,7 +1,5 @@
 """The hub's passes over a FederatedJob from its creation to its end."""
 
-from __future__ import annotations
-
 import dataclasses
 
 import pytest

@@ -1,7 +1,5 @@
 """A StatefulSet reports a refused pod only in Events. The job reports it in a condition."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A single change is handled at once, a burst by one pass, and each of many servers is polled less often."""
 
-from __future__ import annotations
-
 from umbel_operator.hub.planning import requeue_intervals
 
 

@@ -1,7 +1,5 @@
 """What `umbel hub restore` refuses, deletes and leaves out. tests/api restores a hub on a real API server."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock, Mock

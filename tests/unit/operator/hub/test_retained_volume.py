@@ -1,7 +1,5 @@
 """A job continues from the volume that a deleted job has left."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

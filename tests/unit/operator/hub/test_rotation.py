@@ -1,7 +1,5 @@
 """The rotation of the hub's authority: which certificates are trusted in each phase."""
 
-from __future__ import annotations
-
 from base64 import b64decode, b64encode
 from typing import Any
 

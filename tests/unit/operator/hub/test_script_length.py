@@ -1,7 +1,5 @@
 """What the hub shows for a script without spec.rounds.total, and what it tells the server."""
 
-from __future__ import annotations
-
 import json
 
 from unit.operator.hub.world import World

@@ -1,7 +1,5 @@
 """The job's status says why its server's pod was evicted, or that its node is lost."""
 
-from __future__ import annotations
-
 import pytest
 from unit.operator.evicted_pods import LOW, OVER_DISK_LIMIT, OVER_REQUEST, disrupted, killed_by_kubelet, unscheduled
 

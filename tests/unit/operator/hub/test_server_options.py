@@ -1,7 +1,5 @@
 """The option --servers is read, or refused with the place of the fault."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

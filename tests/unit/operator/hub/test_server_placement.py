@@ -1,7 +1,5 @@
 """The server of a continued job follows the earlier job's volume, or waits for it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

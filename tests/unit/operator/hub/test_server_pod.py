@@ -1,7 +1,5 @@
 """What the server does is read from its pod's status."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The settings with which servers send traces, which exist only if the hub asks for traces."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

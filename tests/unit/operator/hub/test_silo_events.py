@@ -1,7 +1,5 @@
 """The Events about a job's silos follow from the rows of its status, and not from a message."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

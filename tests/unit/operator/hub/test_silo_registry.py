@@ -1,7 +1,5 @@
 """The operator's view of the Silos. The API server is a mock, since a real one's answers cannot be put in an order."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

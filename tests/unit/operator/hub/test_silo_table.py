@@ -1,7 +1,5 @@
 """What a job's status says about approvals and about each silo, and what `umbel status` makes of it."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

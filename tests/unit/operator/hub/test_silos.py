@@ -1,7 +1,5 @@
 """The status of a Silo, from its spec and its agent's Lease."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

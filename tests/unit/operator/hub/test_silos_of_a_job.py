@@ -1,7 +1,5 @@
 """Which silos take part in a job, and how each of them is reported."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

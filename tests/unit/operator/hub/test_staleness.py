@@ -1,7 +1,5 @@
 """An object is read again after a watch has reported a change, unless this process has written or read it since."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import given, settings

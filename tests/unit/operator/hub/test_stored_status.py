@@ -1,7 +1,5 @@
 """The status of an earlier release, of a later one, and a malformed one."""
 
-from __future__ import annotations
-
 import copy
 from pathlib import Path
 from typing import Any

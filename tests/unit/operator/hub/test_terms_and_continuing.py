@@ -1,7 +1,5 @@
 """Jobs with terms, analyses, and jobs that continue another one."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from typing import Any

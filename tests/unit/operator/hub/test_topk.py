@@ -1,7 +1,5 @@
 """With TopK, a change in the model can be one silo's own, so the author and the sites have to allow that."""
 
-from __future__ import annotations
-
 import pytest
 
 import umbel

@@ -1,7 +1,5 @@
 """The cache keeps little of an object, but all of its content until a pass has compared it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from umbel_operator.api.digest import same, stamped

@@ -1,7 +1,5 @@
 """The preparation of a hub's removal: what is deleted, what is kept, and in which order."""
 
-from __future__ import annotations
-
 import io
 import sys
 from types import SimpleNamespace

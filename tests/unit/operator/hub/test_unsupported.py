@@ -1,7 +1,5 @@
 """Which agents and jobs `umbel hub status` and `umbel hub check` list before an upgrade."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from typing import Any

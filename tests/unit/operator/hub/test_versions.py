@@ -1,7 +1,5 @@
 """Parts of different versions make a job wait, and never fail it."""
 
-from __future__ import annotations
-
 import json
 import math
 from pathlib import Path

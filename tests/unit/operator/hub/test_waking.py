@@ -1,7 +1,5 @@
 """When the operator wakes a paused client, and what the job's status says meanwhile."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

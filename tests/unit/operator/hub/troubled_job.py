@@ -1,7 +1,5 @@
 """One job's life with several troubles, which `test_stored_status` compares with a recording of release 0.10.0."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from .world import SILOS, World

@@ -1,7 +1,5 @@
 """A hub in memory: an API server that fills in fields, silos, a server that answers, and passes over one job."""
 
-from __future__ import annotations
-
 import copy
 import math
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Layers that engines could unpack in different ways. tests/images/test_unpacking.py searches for more of them."""
 
-from __future__ import annotations
-
 import tarfile
 
 import pytest

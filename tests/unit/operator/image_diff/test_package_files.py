@@ -1,7 +1,5 @@
 """Which files a package's line stands for, and which are listed whatever its metadata claims."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import posixpath

@@ -1,7 +1,5 @@
 """Names of images, with the meanings that Docker's manual gives them."""
 
-from __future__ import annotations
-
 import pytest
 
 from umbel_operator.image_diff.reference import DOCKER_HUB, ImageReference

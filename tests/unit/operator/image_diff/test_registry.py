@@ -3,8 +3,6 @@
 The servers and credential helpers are mocks on loopback. tests/images/test_diff.py uses a real registry.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

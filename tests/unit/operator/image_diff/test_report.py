@@ -1,7 +1,5 @@
 """What the comparison of two hand-made images shows, and which layers it downloads for that."""
 
-from __future__ import annotations
-
 import json
 import tracemalloc
 from typing import Any

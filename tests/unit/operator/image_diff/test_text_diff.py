@@ -1,7 +1,5 @@
 """A diff is right if git makes the new text from the old one with it."""
 
-from __future__ import annotations
-
 import random
 import subprocess
 from pathlib import Path

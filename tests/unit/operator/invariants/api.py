@@ -1,8 +1,6 @@
 """An API server in memory with the interface of `kube.Kube`. It follows the rules that the invariants need: names are
 unique, fields have owners, objects with finalizers stay, and a write may succeed although its answer is lost."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import itertools

@@ -1,8 +1,6 @@
 """The other parts of the hub's cluster: controllers, a kubelet, the jobs' servers, and the silos' agents. A `tick` does
 what they would do in a second."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from dataclasses import dataclass, field

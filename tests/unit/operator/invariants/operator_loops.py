@@ -1,7 +1,5 @@
 """The hub's operator with its real loops and handlers, and a fake kopf that calls them."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 from typing import Any

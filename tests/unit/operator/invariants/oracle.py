@@ -4,8 +4,6 @@ The silos' clients, the pods and the network are simulated. The oracle reads non
 whose updates it has delivered for each committed round.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Plays one scripted story against the real reconcile loops."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

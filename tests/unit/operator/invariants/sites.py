@@ -1,8 +1,6 @@
 """Silos with administrators and few devices. Their agents and schedulers are simulated, and report as those of every
 release do."""
 
-from __future__ import annotations
-
 import json
 import random
 from dataclasses import dataclass, field

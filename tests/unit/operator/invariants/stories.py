@@ -1,7 +1,5 @@
 """Stories of random events at a hub and its silos, and what has to hold after each."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import os

@@ -1,8 +1,6 @@
 """A job that is deleted just after its end keeps its model. The hub's real loops run against an API server in
 memory."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

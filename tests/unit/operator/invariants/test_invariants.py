@@ -2,8 +2,6 @@
 server in memory. Time, silos and the other parts of the cluster are simulated. To try more examples:
 `UMBEL_EXAMPLES=2000 pytest tests/unit/operator/invariants`."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,8 +1,6 @@
 """The operator is killed at every single write of a job's life, and the next one reaches the same end. The hub's real
 loops run against an API server in memory; `tests/api/test_operator_killed.py` kills a real process at a real one."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,8 +1,6 @@
 """One silo's trouble stays its own: the other silos train, the job's status names the silo, and the job is Complete.
 The hub's real loops run against an API server in memory."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st

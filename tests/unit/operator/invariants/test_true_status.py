@@ -1,7 +1,5 @@
 """After any kills, lost answers, absences, edits and suspensions, a job's status agrees with the oracle."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

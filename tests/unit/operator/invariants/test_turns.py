@@ -1,8 +1,6 @@
 """Jobs wait for their approvals and take turns. The hub's real loops run against an API server in memory, and the silos
 are simulated. tests/cluster/test_turns.py has the same on real nodes."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

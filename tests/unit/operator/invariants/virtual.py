@@ -1,7 +1,5 @@
 """Virtual time that passes only while all tasks wait. Hours of a cluster's life take a second."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

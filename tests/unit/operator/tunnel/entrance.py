@@ -1,7 +1,5 @@
 """A real entrance on loopback, in the test's process. The test tells it what its watches would."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ssl

@@ -1,7 +1,5 @@
 """Pods as an outlet sees them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from umbel_operator.api import names

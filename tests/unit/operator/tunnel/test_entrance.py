@@ -1,7 +1,5 @@
 """The entrance connects a caller only to its own targets, limits its connections, and ends them with its permission."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

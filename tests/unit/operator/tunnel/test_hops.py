@@ -1,7 +1,5 @@
 """The connection from a silo to the entrance: it passes a proxy that inspects TLS, and a failure names its hop."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import socket

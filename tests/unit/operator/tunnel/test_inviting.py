@@ -1,7 +1,5 @@
 """`umbel silo invite --hub-url` at a hub that has an entrance."""
 
-from __future__ import annotations
-
 from unittest.mock import create_autospec
 
 import pytest

@@ -1,7 +1,5 @@
 """With the address that pods are given, 0.0.0.0, listeners and probes answer over both IPv6 and IPv4."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

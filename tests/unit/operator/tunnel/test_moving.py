@@ -1,7 +1,5 @@
 """A silo that moves to the entrance, while its site file and its stored membership do not fit together."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 from pathlib import Path

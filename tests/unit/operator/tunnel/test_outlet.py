@@ -1,7 +1,5 @@
 """The outlet: a client reaches its own job's server through it, and may connect to nothing else."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

@@ -1,7 +1,5 @@
 """How often a silo sends a refused password. The proxy is a mock, and each guard stands for one process."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator

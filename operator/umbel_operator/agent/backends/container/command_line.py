@@ -1,7 +1,5 @@
 """The command lines with which podman, Docker and Apptainer run a container. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Describes the container of a job in this silo. It gets what the job's pod would get. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path

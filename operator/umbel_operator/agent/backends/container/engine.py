@@ -1,7 +1,5 @@
 """Calls a container engine, with the environment of this process, and so with the engine's own login."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

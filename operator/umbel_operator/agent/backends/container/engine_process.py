@@ -1,7 +1,5 @@
 """A running command of the engine, whose errors can be quoted in a message."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

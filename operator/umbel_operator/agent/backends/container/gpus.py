@@ -4,8 +4,6 @@ A container's claim is a file beside its spec. Both are removed only when the co
 after the agent or the runner was killed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import json

@@ -1,7 +1,5 @@
 """The files of the machine that a container sees, on Slurm and on one machine alike."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

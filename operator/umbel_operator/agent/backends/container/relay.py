@@ -4,8 +4,6 @@ The relay gets a socket that listens on the container's own loopback, and connec
 between the client and the server. The kernel moves the bytes from socket to socket, so this process never copies them.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import errno

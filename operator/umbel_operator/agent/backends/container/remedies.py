@@ -1,7 +1,5 @@
 """Turns an engine's error into one message with a remedy. Pure."""
 
-from __future__ import annotations
-
 import re
 
 from umbel_operator.agent.values.printable import printable

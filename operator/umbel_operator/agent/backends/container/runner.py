@@ -7,8 +7,6 @@ that keeps the promises to the silo does it get the job's command and variables,
 process list nor in the engine's records. This works with an image of any release.
 """
 
-from __future__ import annotations
-
 import contextlib
 import datetime
 import json

@@ -1,7 +1,5 @@
 """The description of one container, which the agent leaves in a folder for the runner."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, fields

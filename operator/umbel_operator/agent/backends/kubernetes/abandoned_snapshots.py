@@ -1,7 +1,5 @@
 """Removes the snapshots that trials have left in the cluster, because their command was killed."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -1,7 +1,5 @@
 """The actions that a plan may contain for the silo's cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Runs clients as Deployments in the silo's cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

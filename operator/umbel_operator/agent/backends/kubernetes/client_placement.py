@@ -1,7 +1,5 @@
 """Finds the node on which a client's pod has to run, because other pods have attached its claims there."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 

@@ -4,8 +4,6 @@ The snapshot's volume claim is created first and deleted last. Once the snapshot
 recorded on the claim and the pod is deleted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """What a client's pod gets for its dataset, and whether the Secrets for it exist."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

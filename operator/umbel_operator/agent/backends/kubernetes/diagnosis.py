@@ -4,8 +4,6 @@ The hub reads the condition. So it never repeats text that the user's code, a re
 constants, and messages contain at most numbers.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Remembers each client's last evicted pod, and logs the details of disruptions, which the hub must not learn."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from umbel.status.reasons import RECOVER_NODE

@@ -4,8 +4,6 @@ An evicted pod is soon gone. So its reason is carried on by the condition Ready 
 outlasts a restart of the agent. The hub reads that condition, so no message names a node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any

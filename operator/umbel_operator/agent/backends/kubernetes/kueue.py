@@ -5,8 +5,6 @@ label gets the LocalQueue named ``default``, if there is one. Kueue also rejects
 ready, and the queue's removal at any time. So a Deployment keeps the labels with which it was created.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Mapping
 

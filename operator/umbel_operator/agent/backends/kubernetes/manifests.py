@@ -1,7 +1,5 @@
 """Builds the objects of one client in the silo's cluster. Pure."""
 
-from __future__ import annotations
-
 import base64
 import copy
 import json

@@ -3,8 +3,6 @@
 Both stay outside the digest of a client's Deployment, so that neither restarts a client.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from umbel_operator.agent.values.plan import Object

@@ -4,8 +4,6 @@ The kubelet creates a missing `subPath` as a folder, even for a read-only mount.
 volume without a `subPath`. It sees the whole volume, which a job must not; that is why it runs the agent's own image.
 """
 
-from __future__ import annotations
-
 import copy
 import json
 from collections.abc import Iterable, Mapping

@@ -1,7 +1,5 @@
 """One client in the silo's cluster, and the actions that it needs. Pure."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace

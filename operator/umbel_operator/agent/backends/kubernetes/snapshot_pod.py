@@ -3,8 +3,6 @@
 They lack a client's label. So the client's NetworkPolicy does not apply to this pod, nor this one to the client.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 

@@ -1,7 +1,5 @@
 """Removes the snapshots that trials have left in the state directory, because their command was killed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from umbel_operator.agent.snapshots import on_disk

@@ -1,7 +1,5 @@
 """The actions that a plan may contain for a client's folder."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from pathlib import Path
 

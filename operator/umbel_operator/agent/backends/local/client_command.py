@@ -1,7 +1,5 @@
 """The command line and the environment of a client that runs outside a cluster. Pure."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Translates errors of the state directory for the hub."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

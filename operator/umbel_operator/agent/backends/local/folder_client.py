@@ -1,7 +1,5 @@
 """One client in the agent's state directory, and the actions that it needs. Pure."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The machine's processes, from Linux' /proc. A process is identified by its number and its start time."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

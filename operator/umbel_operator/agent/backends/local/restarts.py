@@ -1,7 +1,5 @@
 """Decides when to restart a client that has exited, with exponential backoff as in Kubernetes. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from umbel.common import backoff

@@ -1,7 +1,5 @@
 """Runs clients as processes or containers on the agent's own machine."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

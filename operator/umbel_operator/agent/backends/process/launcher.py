@@ -5,8 +5,6 @@ start is in its command line, and in the environment of everything that it start
 processes, and cannot mistake another process for one of them.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

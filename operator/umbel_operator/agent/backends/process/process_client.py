@@ -1,7 +1,5 @@
 """One client on the agent's machine, and the actions that it needs. Pure."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Runs clients as jobs of a batch scheduler."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

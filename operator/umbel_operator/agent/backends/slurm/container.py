@@ -5,8 +5,6 @@ SingularityCE, which knows only this one. The batch script exports the variables
 others, which srun sets for each rank, are exported where the rank starts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 

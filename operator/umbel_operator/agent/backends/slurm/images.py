@@ -3,8 +3,6 @@
 The agent's node may lack Apptainer, or the route. The compute nodes then pull the image themselves.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Builds a client's Slurm job: its script and its options."""
 
-from __future__ import annotations
-
 import math
 import shlex
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """The jobs of all clients at the scheduler, and the actions that a plan may contain for them. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -5,8 +5,6 @@ after growing pauses, and while nothing happens no more often than the site file
 at least once a minute.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 

@@ -8,8 +8,6 @@ once, and the agent cancels it.
 A client that is to end gets TERM first, and time to send its work. Then its job is cancelled.
 """
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

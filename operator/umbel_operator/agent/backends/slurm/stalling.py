@@ -4,8 +4,6 @@ A Slurm job has *stalled* if its client had a task from the start, reached the t
 saved anything. The next one would do the same, and use up the site's compute time.
 """
 
-from __future__ import annotations
-
 from umbel.client.reporting.first_task import seconds_waited
 from umbel.status import reasons
 from umbel_operator.agent.settings.slurm import SlurmSettings

@@ -1,7 +1,5 @@
 """Connects to a site's database, and tells errors that pass by themselves from those that need its administrator."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """Tells by a driver's codes whether an error passes by itself. A message can be in any language, so none is read."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Literal
 

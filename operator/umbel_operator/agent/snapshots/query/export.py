@@ -1,7 +1,5 @@
 """Streams the rows of a query into the snapshot's file."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import UTC, datetime

@@ -3,8 +3,6 @@
 The query runs in a second thread, because not every driver can be interrupted or has a limit of time.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import json

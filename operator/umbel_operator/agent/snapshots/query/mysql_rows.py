@@ -1,7 +1,5 @@
 """Reads a query's rows from MariaDB or MySQL, whose servers go on with a query after its client has gone."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime, tzinfo

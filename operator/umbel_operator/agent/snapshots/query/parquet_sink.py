@@ -4,8 +4,6 @@ A Parquet file needs its types before its first row, but a later row can need a 
 or a column's first value. A new part begins there, and at the end the parts are joined with the last one's types.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Sequence
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Reads a query's rows from PostgreSQL, which writes the CSV itself. No value becomes an object of Python."""
 
-from __future__ import annotations
-
 import functools
 import zoneinfo
 from collections.abc import Iterator

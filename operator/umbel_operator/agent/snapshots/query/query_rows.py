@@ -1,7 +1,5 @@
 """Reads a query's rows from any database that SQLAlchemy reaches. The types of the columns follow from their values."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import re

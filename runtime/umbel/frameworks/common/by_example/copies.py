@@ -1,7 +1,5 @@
 """Splits held-out arrays and lists of batches into single examples, each in the form that `evaluate` expects."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial

@@ -7,8 +7,6 @@ A mean with the range 0 to 10 and the value 2 adds the counts (0.2, 0.8). A true
 the recall, a false negative (0, 1), and a negative nothing. A person's three rows each add a third of their counts.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import sys

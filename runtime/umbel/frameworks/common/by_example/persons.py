@@ -1,7 +1,5 @@
 """Groups the rows of a torch dataset into the units that differential privacy protects: examples, or persons."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Refuses a dataset that has the same row several times. Each copy would be sampled, clipped and counted by itself."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Splits torch's held-out loaders and datasets into examples, for `evaluate_per_example`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import Any

@@ -4,8 +4,6 @@ The optimizer itself counts from zero in each round, because Adam uses that coun
 moment estimates. The module also reports callbacks that depend on a value that is not carried over between rounds.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@ A callback that `train` creates, or a number that `on_train_begin` sets, begins 
 as for a best loss or a time, so it only gets a notice.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Looks after the batches that Keras' `fit` reads: where they begin in each round, and how they end."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import itertools

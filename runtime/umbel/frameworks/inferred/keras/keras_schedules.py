@@ -4,8 +4,6 @@ A round begins with the optimizer as it was compiled, unless that would set one 
 in the silo's committed state.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import inspect

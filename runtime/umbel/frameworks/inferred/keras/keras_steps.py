@@ -1,7 +1,5 @@
 """Observes which optimizers a Keras script steps."""
 
-from __future__ import annotations
-
 import contextlib
 import weakref
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Carries which layers and weights of a Keras model `train` or a callback has frozen or unfrozen."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from typing import Any

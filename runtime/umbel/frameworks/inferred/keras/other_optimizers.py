@@ -3,8 +3,6 @@
 A silo's values are in them only during its call, so the silos of a simulation can share the objects.
 """
 
-from __future__ import annotations
-
 import contextlib
 import zlib
 from collections.abc import Callable, Iterator, Mapping

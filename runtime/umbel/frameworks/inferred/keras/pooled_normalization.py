@@ -5,8 +5,6 @@ Its rows are the number of rounds that it has seen, the silo's share of the exam
 mean, its square, and the variance. They are running means over the rounds, so a silo that joins late still counts.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import Iterator, Mapping

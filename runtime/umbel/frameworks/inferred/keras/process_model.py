@@ -1,7 +1,5 @@
 """Holds the Keras model that the silos of one process share."""
 
-from __future__ import annotations
-
 from copy import deepcopy
 from typing import Any
 

@@ -5,8 +5,6 @@ learning-rate schedulers, act for each earlier epoch in Lightning's own order. S
 number alone, also in a silo that has missed rounds. This file does not import Lightning, which has two import names.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import warnings

@@ -6,8 +6,6 @@ the silo's committed state. The evaluation of the global model calls the validat
 does, so what they change there is undone.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import json

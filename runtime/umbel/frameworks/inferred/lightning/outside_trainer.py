@@ -1,7 +1,5 @@
 """Carries what a script does past Lightning's trainer: added parameters, schedulers of its own, and accumulation."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 from functools import partial

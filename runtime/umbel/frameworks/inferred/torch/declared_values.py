@@ -1,7 +1,5 @@
 """Carries what a script declares with ``federate(…, keep=[…])`` from round to round."""
 
-from __future__ import annotations
-
 import io
 from collections import deque
 from collections.abc import Sequence

@@ -6,8 +6,6 @@ by all clients of a simulation. So its state is stored in the silo's committed s
 whenever the object holds another one. `optimizers_made_in_train` does the same for those that `train` makes.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 from collections.abc import Container, Iterator, Mapping

@@ -4,8 +4,6 @@ These are parameters that it trains outside the module, such as a loss's tempera
 wrapper, such as one for a warm-up; and gradients that were accumulated for a step that has not been made yet.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import weakref

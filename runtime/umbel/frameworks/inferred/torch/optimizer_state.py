@@ -3,8 +3,6 @@
 A script never hands these objects to Umbel. They are found among the live objects, by the parameters that they hold.
 """
 
-from __future__ import annotations
-
 import gc
 import pickle
 from collections.abc import Iterable, Mapping, Sequence

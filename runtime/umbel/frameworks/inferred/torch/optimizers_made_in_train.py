@@ -7,8 +7,6 @@ its first optimizer step, which makes them, and then they get the stored state. 
 which they were stored, so a script that makes new ones in some rounds still does so.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import hashlib

@@ -4,8 +4,6 @@ It carries the module's attributes, GradScalers and what ``keep`` declares. The 
 process, and may count for all silos of a simulation on purpose. So they are only compared, and named in a notice.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import sys

@@ -1,7 +1,5 @@
 """Lets a script's own callbacks of a Hugging Face `Trainer` go on where the last round ended."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator
 from copy import copy

@@ -1,7 +1,5 @@
 """Lets a silo make a script's trainer when it joins, so that an unsuitable one is refused before round 1."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from typing import Any, Self

@@ -4,8 +4,6 @@ Each round is one call of `Trainer.train`, which counts from zero, and decides b
 A loss that is annealed by ``self.state.global_step`` needs the count over all rounds instead.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import math

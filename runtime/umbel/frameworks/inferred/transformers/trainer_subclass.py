@@ -1,7 +1,5 @@
 """Looks after a script's own subclass of a Hugging Face `Trainer`, whose loss may depend on the training's progress."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 from collections.abc import Callable, Iterator

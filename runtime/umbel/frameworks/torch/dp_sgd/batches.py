@@ -1,7 +1,5 @@
 """Loaders that stand in for the script's own, and tell which batch the script has at the moment."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass

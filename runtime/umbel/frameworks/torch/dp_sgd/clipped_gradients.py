@@ -5,8 +5,6 @@ cannot run the model, it is called for one example after the other, which works 
 Under vmap, the gradients of linear layers and embeddings are never materialized: `factors` has their ghost clipping.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import warnings

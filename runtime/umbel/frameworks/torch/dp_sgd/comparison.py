@@ -5,8 +5,6 @@ So the loss is called on a few rows together and on each of them alone, and the 
 copy of the module, and gives only remarks: under differential privacy, what a silo sends does not depend on it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import Callable, Iterable

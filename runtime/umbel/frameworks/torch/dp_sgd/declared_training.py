@@ -1,7 +1,5 @@
 """Runs one round of DP-SGD for `federate_loss`, where the user supplies a per-example loss and Umbel the loop."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import Iterable, Iterator

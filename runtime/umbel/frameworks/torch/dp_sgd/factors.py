@@ -8,8 +8,6 @@ The bound on one example's effect needs no trust in the model. Both factors come
 example, and what is added to the sum is the very product whose norm was measured.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """Counts the gradients of a round that teach the model nothing. The counts have no noise, and stay in the silo."""
 
-from __future__ import annotations
-
 import logging
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Refuses the usual ways in which data reaches the model without passing through the noised gradient."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Set
 from functools import partial

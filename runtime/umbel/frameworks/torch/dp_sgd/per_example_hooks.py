@@ -7,8 +7,6 @@ They are built for a few rows at a time, because all of them would take the mode
 then, a layer's inputs and the gradient at its output are kept, unless its gradients are smaller than those.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ round `train` runs up to its first `backward` on a few secret examples in differ
 finds mistakes and proves nothing: a dependence that these examples do not show goes unnoticed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any

@@ -1,7 +1,5 @@
 """The random numbers of DP-SGD: those for batches and noise, and those that the user's code draws."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial

@@ -1,7 +1,5 @@
 """Makes the probe's runs of a script comparable: no randomness, and no arithmetic below float32."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from typing import Any

@@ -4,8 +4,6 @@ The rows are those of the trainer's own held-out data, which it may have tokeniz
 array of row indices, and the trainer gets the rows at these indices.
 """
 
-from __future__ import annotations
-
 import contextlib
 import copy
 from collections.abc import Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """The noise of one round of DP-SGD, and how it gets into the gradients of a script's own loop."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import Iterator

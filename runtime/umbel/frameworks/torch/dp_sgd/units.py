@@ -1,7 +1,5 @@
 """Draws Poisson batches of the units that differential privacy protects, each an example or all those of a person."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections import deque

@@ -1,7 +1,5 @@
 """Makes the module at each rank, and wraps or shards it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import zip_longest
 

@@ -1,7 +1,5 @@
 """Makes each call of a torch client at all of its ranks, and checks that they agree."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import Callable, Iterator, Mapping

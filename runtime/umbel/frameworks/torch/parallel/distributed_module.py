@@ -1,7 +1,5 @@
 """Moves the model's values between rank 0's arrays and a module that is spread over all ranks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

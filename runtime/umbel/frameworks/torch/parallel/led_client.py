@@ -1,7 +1,5 @@
 """The interface of a client whose first rank leads the others itself."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 
 from umbel.sdk.context import Context

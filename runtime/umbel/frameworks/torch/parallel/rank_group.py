@@ -1,7 +1,5 @@
 """Connects the ranks of a client through torch.distributed."""
 
-from __future__ import annotations
-
 import io
 import os
 import socket

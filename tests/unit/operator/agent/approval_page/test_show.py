@@ -1,7 +1,5 @@
 """``umbel agent show``: the summary follows the terms, and other people's text stays text."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

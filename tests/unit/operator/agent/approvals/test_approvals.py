@@ -1,7 +1,5 @@
 """A client runs only if the silo's administrator has approved exactly this request."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """`umbel agent deny --until-changed`, and permanent denials, with the real agent and commands."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

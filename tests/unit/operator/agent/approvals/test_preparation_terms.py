@@ -1,7 +1,5 @@
 """A silo approves a job's preparation together with its training."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A longer activeDeadlineSeconds waits for an answer, while the client runs on until the one that it was allowed."""
 
-from __future__ import annotations
-
 import json
 import time
 from functools import partial

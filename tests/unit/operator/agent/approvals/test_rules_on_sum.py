@@ -1,7 +1,5 @@
 """A site has to allow an analysis whose thresholds apply to the sum, and its approval says what that means."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from typing import Any

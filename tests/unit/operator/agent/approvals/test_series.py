@@ -1,7 +1,5 @@
 """One approval for a series of jobs: what it covers, how it counts, and how it ends."""
 
-from __future__ import annotations
-
 import datetime
 import re
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """`policy.approvedRequests`, with the real agent and commands."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -1,7 +1,5 @@
 """The audit record, in real folders. The agent's workers are real; its hub and its cluster are in memory."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import hashlib

@@ -1,7 +1,5 @@
 """Each job that was allowed gets an entry for its end, and no decision after it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What the agent tells the hub about a client that gives up or is killed for its memory, in each backend."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Pausing and waking an idle client, on every backend."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """How long a job's clients ran, trained and waited in the queue."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`--context` chooses the cluster of `umbel agent run`, `service` and `outlet`. No cluster is contacted."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What a silo's administrator learns about earlier images of a job without a registry, and the mail from cron."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The commands of a silo's administrator find the agent without options. An API in memory stands in for a cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The site file that `umbel agent join --data` writes, and what the command refuses before it calls anybody."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """What the agent's messages and the manual advise about its key and its ledgers, carried out with its commands."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

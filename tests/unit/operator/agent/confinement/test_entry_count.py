@@ -1,8 +1,6 @@
 """The count of a dataset's entries that a job cannot read. A link to nowhere is what a container makes of one that
 leads out of the dataset; tests/agent/test_confinement.py has that with real engines."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

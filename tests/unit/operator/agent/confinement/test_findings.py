@@ -1,7 +1,5 @@
 """The verdicts on what a probe has seen. The reports are made up; tests/agent has those of real engines."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

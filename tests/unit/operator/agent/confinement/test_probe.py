@@ -3,8 +3,6 @@
 No GPU was at hand: `nvidia-smi` and the CDI files are stand-ins, and so is every engine here.
 """
 
-from __future__ import annotations
-
 import datetime
 import json
 import os

@@ -1,7 +1,5 @@
 """The resources of a client with several tasks, whose total is limited by the site's ceilings."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Patterns of `policy.images` that cannot match an image with a digest are found before the first job."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

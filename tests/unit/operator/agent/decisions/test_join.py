@@ -1,7 +1,5 @@
 """How an agent uses a join bundle and what it has stored."""
 
-from __future__ import annotations
-
 import dataclasses
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A ledger never shows less than was spent, and an approval shows what a job takes from it."""
 
-from __future__ import annotations
-
 import json
 import math
 from pathlib import Path

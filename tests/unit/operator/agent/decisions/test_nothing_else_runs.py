@@ -1,8 +1,6 @@
 """Whatever a hub does, only clients run that the silo allows. This holds on every backend, with automatic and with
 manual approval. The function `allows` states again what is allowed."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The agent's start and `umbel agent check` report what a site file leaves open to the hub."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A silo runs only what its site file allows."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

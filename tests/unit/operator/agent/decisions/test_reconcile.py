@@ -1,7 +1,5 @@
 """An agent's passes over a FederatedClient from its creation to its removal."""
 
-from __future__ import annotations
-
 import base64
 import copy
 import json

@@ -1,7 +1,5 @@
 """Quantities, and the resources of a client's container."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A site's policy and its approvals cover a job's script and its arguments."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """policy.maxSeconds limits a client by the silo's own clock, whatever the job declares."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A request that an agent of 0.10.0 has decided keeps the site file's earlier defaults, and no other does."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The kubeconfig for the hub: which copy is used, and where a renewed one is stored."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

@@ -3,8 +3,6 @@
 The hub's join service is real. Its records, which need an API server, are replaced by `Grants`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import socket

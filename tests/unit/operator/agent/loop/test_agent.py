@@ -1,7 +1,5 @@
 """The whole agent: the life of its clients, and its errors."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import json

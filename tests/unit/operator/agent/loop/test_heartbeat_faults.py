@@ -1,7 +1,5 @@
 """What the agent logs when its heartbeat fails."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

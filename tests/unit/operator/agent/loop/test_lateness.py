@@ -1,7 +1,5 @@
 """An agent shows its own silo which deadlines the clients in its directory have missed."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator
 from dataclasses import replace

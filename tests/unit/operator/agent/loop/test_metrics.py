@@ -1,7 +1,5 @@
 """What an agent tells its own silo about approvals, refusals, certificates and budgets."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

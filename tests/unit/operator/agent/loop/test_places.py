@@ -1,7 +1,5 @@
 """The agent's own count of clients, for `policy.maxClients`."""
 
-from __future__ import annotations
-
 from umbel_operator.agent.loop.worker import Places
 
 

@@ -1,7 +1,5 @@
 """The agent restarts a background loop that fails, and logs a traceback only for a bug."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import AsyncMock, Mock
 

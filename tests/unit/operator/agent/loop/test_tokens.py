@@ -1,7 +1,5 @@
 """The whole agent: its token for the hub is renewed, refused or withdrawn."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -1,7 +1,5 @@
 """Two agents of one silo: the one that was started last works, and the other waits."""
 
-from __future__ import annotations
-
 import copy
 from pathlib import Path
 from typing import Any

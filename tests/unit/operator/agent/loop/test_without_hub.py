@@ -1,7 +1,5 @@
 """The silo's policy counts for running clients although the agent that has just started cannot reach the hub."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """What `umbel agent check` reports about a silo with faults."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import time

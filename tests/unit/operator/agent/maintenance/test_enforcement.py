@@ -1,7 +1,5 @@
 """What `helm test` says about NetworkPolicies. A port on which nothing listens stands for one that a policy rejects."""
 
-from __future__ import annotations
-
 import socket
 from typing import Any
 from unittest.mock import AsyncMock

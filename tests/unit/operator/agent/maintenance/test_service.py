@@ -1,7 +1,5 @@
 """`umbel agent service` writes files that systemd and cron accept."""
 
-from __future__ import annotations
-
 import configparser
 import os
 import subprocess

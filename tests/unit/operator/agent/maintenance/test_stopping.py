@@ -3,8 +3,6 @@
 systemd, cron and Kubernetes are stand-ins.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """The removal of an agent stops the agent first, then removes its clients with all their objects."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 

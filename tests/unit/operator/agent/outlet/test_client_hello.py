@@ -1,7 +1,5 @@
 """The outlet reads the name of the server that a client wants from the first message of TLS."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

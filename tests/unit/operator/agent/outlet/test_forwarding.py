@@ -1,7 +1,5 @@
 """The outlet of a silo whose compute nodes have no route out: which connections it accepts, and how much it buffers."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """What a silo enforces of a job's terms, and its ledgers. The folders are real; no client is started."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import shutil

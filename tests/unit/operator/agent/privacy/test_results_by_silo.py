@@ -1,7 +1,5 @@
 """Results by silo need each silo's consent: in its site file, in its approval, and in its client."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

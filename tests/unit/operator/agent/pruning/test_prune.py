@@ -1,7 +1,5 @@
 """What `umbel agent prune` removes. The hub and the engine are mocked; tests/api/test_prune.py has real ones."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

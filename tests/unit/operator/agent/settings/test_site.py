@@ -1,7 +1,5 @@
 """The site file: what it may contain, and how its faults are reported."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

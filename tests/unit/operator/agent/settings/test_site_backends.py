@@ -1,7 +1,5 @@
 """What a site file may contain for each backend, and the state directory of backends without a cluster."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """What a site gives its clients: access to a data set, a place on its nodes, and the right to run an algorithm."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

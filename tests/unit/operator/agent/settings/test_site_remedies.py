@@ -1,7 +1,5 @@
 """A site file whose policy or data sets are refused is accepted after the change that the message asks for."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """A site's table settings reach its clients, and its administrator sees the mappings before approving a job."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -4,8 +4,6 @@ The folders in `exports` are what Spark 4.3.0 and DuckDB 2.0.1 write by default 
 file with a Python that has `pyspark` and `duckdb`.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import shutil

@@ -1,7 +1,5 @@
 """Runs the query's program in the test's own process, or as the agent does."""
 
-from __future__ import annotations
-
 import contextlib
 import sqlite3
 from pathlib import Path

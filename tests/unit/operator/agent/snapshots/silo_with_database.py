@@ -1,7 +1,5 @@
 """An agent's passes over a real backend, with a hub in memory."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A silo with a query, in each place that can take a snapshot."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

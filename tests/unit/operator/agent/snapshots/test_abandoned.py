@@ -1,7 +1,5 @@
 """What a killed trial leaves in a real state directory. The hub is a stand-in, and Slurm's queue is empty."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import fcntl

@@ -1,7 +1,5 @@
 """A CSV snapshot is read with the types that its columns had in the database, here a real SQLite."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The life of a snapshot outside a cluster, with a real state directory and a real SQLite. Slurm is a stand-in."""
 
-from __future__ import annotations
-
 import json
 import signal
 from pathlib import Path

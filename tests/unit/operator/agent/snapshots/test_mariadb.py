@@ -1,7 +1,5 @@
 """What is special to MariaDB, with a real server. `test_servers.py` has the rest."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Iterator
 from datetime import date, timedelta

@@ -1,7 +1,5 @@
 """What is special to PostgreSQL, with a real server. `test_servers.py` has the rest."""
 
-from __future__ import annotations
-
 import functools
 import socket
 import struct

@@ -1,7 +1,5 @@
 """Comments in a query, in each of YAML's ways to write several lines."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

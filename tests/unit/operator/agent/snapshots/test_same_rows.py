@@ -1,7 +1,5 @@
 """One cohort, offered in eight ways, gives the Table 1 of pandas in `umbel agent try`, or names the cause."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import sys

@@ -1,7 +1,5 @@
 """What the query's program promises for every tested server: a real PostgreSQL, and a real MariaDB."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

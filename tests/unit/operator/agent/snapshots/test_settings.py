@@ -1,7 +1,5 @@
 """The section `database` in the site file, in `umbel agent check`, and on the page for a data owner."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The query's program with SQLite, which takes the way of every database but PostgreSQL."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import sqlite3

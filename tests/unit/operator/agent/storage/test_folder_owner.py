@@ -1,7 +1,5 @@
 """Root writes an approval as the folder's owner. The system calls are replaced, since this suite runs without root."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,8 +1,6 @@
 """The locks in a state directory that several login nodes share. No GPFS is available, so a node is emulated by a
 process whose `flock` excludes nobody."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import subprocess

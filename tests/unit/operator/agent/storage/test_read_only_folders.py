@@ -1,7 +1,5 @@
 """A job's code may leave read-only folders, as when it copies a write-protected dataset. They are removed too."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Callable, Iterator

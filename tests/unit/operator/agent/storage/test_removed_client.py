@@ -1,7 +1,5 @@
 """The volume of a client that the agent has removed is read only with an image that the administrator names."""
 
-from __future__ import annotations
-
 import base64
 from dataclasses import replace
 from types import SimpleNamespace

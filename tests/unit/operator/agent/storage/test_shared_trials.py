@@ -1,7 +1,5 @@
 """A trial counts for a job only if it was shared, and only if it has withheld what the job would."""
 
-from __future__ import annotations
-
 import json
 import sys
 from dataclasses import replace

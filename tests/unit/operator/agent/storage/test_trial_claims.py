@@ -1,7 +1,5 @@
 """Which volumes of trials are deleted. The API server is in memory; tests/e2e has a real one."""
 
-from __future__ import annotations
-
 import pytest
 from unit.operator.agent.silo import site_file
 from unit.operator.api_fake import Api

@@ -1,7 +1,5 @@
 """The agent removes what a killed trial has left, and nothing of a trial that runs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from umbel_operator.agent.storage.directory import TRIAL_LOCK, TRIALS

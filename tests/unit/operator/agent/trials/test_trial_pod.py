@@ -1,7 +1,5 @@
 """The objects of a trial in a cluster, and how its output is followed. The API server is a stand-in."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from datetime import datetime
 from typing import Any, cast

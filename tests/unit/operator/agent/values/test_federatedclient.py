@@ -1,7 +1,5 @@
 """FederatedClients of hubs that are newer than this agent, or malicious."""
 
-from __future__ import annotations
-
 import copy
 import json
 import re

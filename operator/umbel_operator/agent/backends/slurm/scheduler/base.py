@@ -1,7 +1,5 @@
 """What the agent needs from a batch scheduler."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol

@@ -1,7 +1,5 @@
 """Runs a command of the scheduler, always with a time limit, and without the agent's own environment."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

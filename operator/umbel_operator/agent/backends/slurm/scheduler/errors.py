@@ -1,7 +1,5 @@
 """Explains the errors of Slurm's commands. Pure."""
 
-from __future__ import annotations
-
 import re
 
 # sbatch reports every limit as "violates accounting/QOS policy (job submit limit, ...)". The line before that names the

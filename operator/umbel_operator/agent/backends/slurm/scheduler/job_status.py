@@ -1,7 +1,5 @@
 """Explains the state and the reason of a Slurm job, to the agent and to people. Pure."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from enum import Enum

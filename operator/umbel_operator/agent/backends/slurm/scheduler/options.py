@@ -1,7 +1,5 @@
 """The options of a job, as arguments of `sbatch`. Options that are not listed here are refused. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Parses the output of Slurm's commands. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 

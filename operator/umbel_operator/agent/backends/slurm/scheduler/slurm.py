@@ -1,8 +1,6 @@
 """Talks to Slurm through its commands, because few sites offer its REST service, and its library changes with every
 version."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection, Mapping, Sequence

@@ -1,7 +1,5 @@
 """What can be checked of containers on one machine without an engine."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

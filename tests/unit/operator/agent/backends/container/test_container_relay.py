@@ -1,7 +1,5 @@
 """The relay of a container, between sockets on loopback."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

@@ -1,7 +1,5 @@
 """The snapshot of a trial is removed only when its pods or its command have long ended. Kubernetes is a stand-in."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

@@ -1,7 +1,5 @@
 """A client follows its dataset's claim to the node of another job's client, or is queued for it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any

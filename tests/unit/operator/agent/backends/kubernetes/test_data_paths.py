@@ -1,7 +1,5 @@
 """A client's pod leaves the volume of its data as it is. tests/cluster/test_data_volume.py has a real kubelet."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

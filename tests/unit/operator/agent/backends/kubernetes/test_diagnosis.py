@@ -1,7 +1,5 @@
 """The state of a client's pod is translated into a condition for the hub."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The agent reports why a client's pod was evicted until the next pod runs, and finds a node that does not answer."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Two hubs have a silo of the same name, whose agents share a namespace."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from dataclasses import replace

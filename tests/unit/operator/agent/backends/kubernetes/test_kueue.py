@@ -1,7 +1,5 @@
 """The site's Kueue labels on a client's Deployment, which Kueue does not let the agent change."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The objects of a client comply with Pod Security `restricted`, and open nothing that is not needed."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A client's owner and common labels. `tests/api/test_common_labels.py` has the garbage collector."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The command line of a client without a container."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from unit.operator.agent.silo import client, site_file

@@ -1,7 +1,5 @@
 """Real processes: which of them are stopped, and which are killed."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """An agent's passes over a FederatedClient whose client is a process."""
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

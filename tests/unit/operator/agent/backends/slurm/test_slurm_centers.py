@@ -1,7 +1,5 @@
 """What differs between real HPC centers: memory options, signals, routes to a registry, and the agent's node."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import signal

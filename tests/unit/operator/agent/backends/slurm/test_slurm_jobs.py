@@ -1,7 +1,5 @@
 """An agent's passes over a FederatedClient whose client is a Slurm job."""
 
-from __future__ import annotations
-
 import contextlib
 import shlex
 import subprocess

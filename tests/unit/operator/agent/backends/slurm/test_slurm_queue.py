@@ -1,7 +1,5 @@
 """How often the agent calls squeue, which computing centres forbid to do in a loop."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Collection, Mapping, Sequence
 

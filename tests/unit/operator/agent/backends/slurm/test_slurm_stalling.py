@@ -1,7 +1,5 @@
 """The agent stops submitting a client whose task never fits into the time limit."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A scheduler's command that hangs is killed, and leaves nothing open in the agent."""
 
-from __future__ import annotations
-
 import os
 
 import psutil

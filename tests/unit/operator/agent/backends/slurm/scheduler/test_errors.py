@@ -1,7 +1,5 @@
 """Slurm 22.05's error messages are explained."""
 
-from __future__ import annotations
-
 import pytest
 
 from umbel_operator.agent.backends.slurm.scheduler.errors import (

@@ -1,7 +1,5 @@
 """A job's state and reason are explained."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 

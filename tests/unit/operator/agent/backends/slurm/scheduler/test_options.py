@@ -1,7 +1,5 @@
 """Which options are passed to sbatch, and which never are."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

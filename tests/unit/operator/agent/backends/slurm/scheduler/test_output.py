@@ -1,7 +1,5 @@
 """The output of Slurm 22.05's commands is parsed, and broken output is refused."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

@@ -1,8 +1,6 @@
 """The adapter with scripts instead of Slurm's commands, for situations that a real Slurm does not produce, or not
 quickly."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable
