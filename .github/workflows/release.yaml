@@ -1,4 +1,4 @@
-# Publishes wheels, images and charts for a tag like v0.11.0. This workflow has never run: actionlint has checked it.
+# Publishes wheels, images and charts for a tag like v0.12.0. This workflow has never run: actionlint has checked it.
 #
 # Images and charts go to ghcr.io/OWNER, with the workflow's token. To use another registry, set the repository variable
 # REGISTRY, like registry.example.org/fl, and the secrets REGISTRY_USER and REGISTRY_PASSWORD.
