@@ -10,6 +10,7 @@ from contexts import make_context
 
 import umbel
 from umbel.client.loader import load
+from umbel.common.contracts.closing_round import ClosingUpdate
 from umbel.core.task_batch import JoinedJob
 from umbel.errors import CliError
 from umbel.script.checkpoint import KeptObjects
@@ -118,7 +119,7 @@ model["w"][:] = 7
 script.exchange()
 """)
     first, second = call_of(silo.train(rounds=4)).report, call_of(silo.train(rounds=4)).report
-    assert (first.closing, second.closing, silo.model["w"].tolist()) == (False, True, [7])
+    assert (first.closing, second.closing, silo.model["w"].tolist()) == (None, ClosingUpdate(), [7])
     assert not first.remarks, "the closing round needs no room in rounds.total"
 
 

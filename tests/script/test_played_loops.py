@@ -76,7 +76,7 @@ def test_a_closing_update_says_whether_the_script_has_asked_for_it(tmp_path: Pat
     if asks:
         run.exchange({})
     run.report(10, {"loss": 1.0})
-    assert [update.unasked for update in silo.closings] == [not asks]
+    assert [update.closing.unasked for update in silo.closings] == [not asks]
 
 
 def test_a_finished_job_that_takes_no_closing_update_gets_none(tmp_path: Path) -> None:

@@ -172,7 +172,7 @@ def test_early_stopping_follows_the_pooled_loss_and_closes_with_that_global_mode
     silo = PrivateSilo(tmp_path, published=lambda round_: round_)
     best = {"save_strategy": "steps", "save_steps": 2, "load_best_model_at_end": True}
     silo.run(lambda: line_trainer(given={"callbacks": [EarlyStoppingCallback(1)]}, **best))
-    assert [(update.closing, update.best_round) for update in silo.updates] == [(False, 0), (False, 0), (True, 1)]
+    assert [update.closing and update.closing.best_round for update in silo.updates] == [None, None, 1]
     assert_equal(silo.model, silo.models[0])
 
 

@@ -76,7 +76,7 @@ def test_a_module_that_is_cast_is_sent_only_if_it_was_restored(
     module.load_state_dict(states[epoch])
     module.to(dtype)
     run.end()
-    assert (silo.update.closing, silo.update.best_round) == (bool(best_round), best_round)
+    assert (silo.update.closing and silo.update.closing.best_round) == (best_round or None)
 
 
 @pytest.mark.parametrize("keeps_files", [False, True])
@@ -84,7 +84,7 @@ def test_a_module_that_is_cast_is_sent_only_if_it_was_restored(
 def test_the_best_weights_last_through_restarts(words: str, keeps_files: bool, tmp_path: Path) -> None:
     silo = OverfittingSilo(kills=[2], kills_within=[4, 6])  # right after the best epoch, later, and while it closes
     assert silo.run(tmp_path, words, keeps_files=keeps_files) == 0
-    assert (silo.level, silo.update.closing, silo.update.best_round) == (1, True, 2)
+    assert (silo.level, silo.update.closing.best_round) == (1, 2)
     assert silo.losses == [0.5, 0, 0.5, 1, 1.5, 0]
     assert silo.remarks == {"resumed"}
 
@@ -94,7 +94,7 @@ def test_a_silo_without_room_for_them_says_that_they_are_lost(framework: str, tm
     silo = OverfittingSilo(kills_within=[4])
     with mock.patch("shutil.disk_usage", return_value=mock.Mock(free=0)):  # stands in for a nearly full volume
         silo.run(tmp_path, f"{framework} best")
-    assert silo.update.best_round == LOST_BEST
+    assert silo.update.closing.best_round == LOST_BEST
     assert silo.remarks == {"resumed", "best not kept", "best lost"}
 
 

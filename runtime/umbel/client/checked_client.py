@@ -346,10 +346,6 @@ class CheckedClient(Caller):
             columns=notes.columns,
             resumed=notes.resumed,
             closing=notes.closing,
-            best_round=notes.best_round,
-            by_trainer=notes.by_trainer,
-            unasked=notes.unasked,
-            restored_round=notes.restored_round,
             lost_rounds=self._app.lost_rounds if isinstance(self._app, ScriptClient) else 0,
             reply_bound=self._participant.reply_bound,
         )

@@ -227,11 +227,11 @@ class Attempt(TrainingTask):
 
     def accept(self, event: UpdateArrived) -> None:
         self.accepted += 1
-        if event.closing:
+        if closing := event.closing:
             self.closing += 1
-            self.best_rounds.append(event.best_round)
-            self.is_automatic |= event.by_trainer or event.unasked
-            self.restored_rounds.add(event.restored_round or max(0, event.best_round))
+            self.best_rounds.append(closing.best_round)
+            self.is_automatic |= closing.by_trainer or closing.unasked
+            self.restored_rounds.add(closing.restored_round or max(0, closing.best_round))
         self.accepted_examples += self.cohort[event.silo].examples
         self.finish(event.silo, MemberProgress.PARTIAL if event.partial else MemberProgress.FULL)
         if event.steps_planned > 0:

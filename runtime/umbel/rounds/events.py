@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from dataclasses import field
 from typing import Literal
 
+from umbel.common.contracts.closing_round import ClosingUpdate
 from umbel.common.values import value
 
 UNSET = -1.0  # in `SettingsEdited`: the field is not in the manifest any more
@@ -113,7 +114,7 @@ class UpdateArrived:
         scalars: The metrics that came with the update.
         cut_short: The update is partial, although its planned steps are unknown.
         resumed: The update comes from a script that has resumed from a checkpoint.
-        closing: The update comes from the part of a script after its training loop.
+        closing: Set if the update comes from the part of a script after its training loop.
         lost_rounds: The number of rounds that a restore has removed from the model, but whose epochs the resumed script
             has already passed.
     """
@@ -129,13 +130,9 @@ class UpdateArrived:
     scalars: Mapping[str, float]
     cut_short: bool = False
     resumed: bool = False
-    closing: bool = False
+    closing: ClosingUpdate | None = None
     lost_rounds: int = 0
     columns: tuple[str, ...] = ()  # only `umbel.core.columns` reads them
-    best_round: int = 0  # with the next two: see `umbel.rounds.scripts`
-    by_trainer: bool = False
-    restored_round: int = 0
-    unasked: bool = False  # the script has not asked for the closing round
 
     @property
     def partial(self) -> bool:

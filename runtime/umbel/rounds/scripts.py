@@ -66,11 +66,13 @@ def find_restored_round(state: State, attempt: Attempt) -> int:
 
 def excludes_update(state: State, event: UpdateArrived) -> bool:
     """Whether an update comes after the closing round, or is of the wrong kind. Its script then counts as ended."""
-    state.saved.closing_asked |= event.closing
-    if state.saved.is_closed or state.takes_closing not in (None, event.closing):
+    is_closing = event.closing is not None
+    state.saved.closing_asked |= is_closing
+    if state.saved.is_closed or state.takes_closing not in (None, is_closing):
         return True
-    has_other_best = event.best_round != 0 and state.takes_best_round not in (0, event.best_round)
-    if not (event.closing and (has_other_best or event.best_round == LOST_BEST)):
+    best_round = event.closing.best_round if event.closing else 0
+    has_other_best = best_round != 0 and state.takes_best_round not in (0, best_round)
+    if not (has_other_best or best_round == LOST_BEST):
         return False
     state.without_best.add(event.silo)
     state.saved.without_best = max(state.saved.without_best, len(state.without_best))

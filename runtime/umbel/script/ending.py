@@ -23,6 +23,7 @@ from enum import Enum, auto
 from typing import Any
 
 from umbel.common.contracts import failure_codes
+from umbel.common.contracts.closing_round import ClosingUpdate
 from umbel.script.client_link import ClientLink
 from umbel.script.errors import FrozenChanged, ScriptError
 from umbel.script.messages import Nothing, Trained, Validated
@@ -72,8 +73,8 @@ class EndingRun(ScriptRun):
         """Returns the round whose global model has this digest, or 0."""
 
     @abstractmethod
-    def _describe_closing(self, trained: Trained) -> Trained:
-        """Adds what is known about the weights of a closing update."""
+    def _describe_closing(self) -> ClosingUpdate:
+        """Returns what is known about the weights of a closing update."""
 
     def end(self) -> None:
         """Runs the closing round if it is due, and tells the client that the script has ended.
@@ -191,9 +192,9 @@ class EndingRun(ScriptRun):
     def _answer_training(self, trained: Trained, save: Callable[[], None]) -> int:
         if self._stage is not Stage.CLOSED:
             return super()._answer_training(trained, save)
+        closing = self._describe_closing()._replace(unasked=self._closes_unasked)
         # A cast after the loop has cost no training any precision.
-        trained = trained._replace(closing=True, unasked=self._closes_unasked, narrowed="")
-        super()._answer_training(self._describe_closing(trained), save)
+        super()._answer_training(trained._replace(closing=closing, narrowed=""), save)
         return self._round_to_close
 
     def _take_closing_model(self) -> None:

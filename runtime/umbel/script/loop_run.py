@@ -21,12 +21,13 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from umbel.common.contracts import failure_codes
+from umbel.common.contracts.closing_round import ClosingUpdate
 from umbel.privacy import opacus
 from umbel.script.checkpoint import KeptObjects, LoopPosition, NotSaved, new_folder
 from umbel.script.client_link import ClientLink
 from umbel.script.ending import EndingRun
 from umbel.script.errors import ScriptError
-from umbel.script.messages import Checkpoint, Trained
+from umbel.script.messages import Checkpoint
 from umbel.script.run import Epoch, ScriptRound, Stage, Work
 from umbel.script.weights import TreeWeights, Weights
 from umbel.sdk.api import WrongResult
@@ -227,12 +228,10 @@ class LoopRun(EndingRun):
     def _find_round(self, digest: bytes) -> int:
         return max((number for number, known in self._kept.model_digests.items() if known == digest), default=0)
 
-    def _describe_closing(self, trained: Trained) -> Trained:
+    def _describe_closing(self) -> ClosingUpdate:
         restored = self._find_round(self._model.identify())
         # Weights that the script passes to `exchange` itself may be meant to differ between the silos.
-        return (
-            trained._replace(best_round=restored) if self._closes_unasked else trained._replace(restored_round=restored)
-        )
+        return ClosingUpdate(best_round=restored) if self._closes_unasked else ClosingUpdate(restored_round=restored)
 
     def _restore_if_pending(self) -> None:
         if self._pending_restore:

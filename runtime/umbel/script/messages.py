@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Literal, NamedTuple
 
+from umbel.common.contracts.closing_round import ClosingUpdate
 from umbel.sdk.reported_metrics import Remark
 
 STOP = "stop"  # from the client: the round is about to close
@@ -172,11 +173,9 @@ class Trained(NamedTuple):
         planned: The number of planned steps, or 0 if unknown.
         paused: Whether the deadline stopped the training.
         corrected: The names of the tensors whose gradients got the strategy's additions.
-        closing: Whether the tensors are from after the loop.
         checkpoint: The checkpoint that the script writes next, while the update is being sent.
         narrowed: The name of a weight that the script has in half precision, although the job's type is wider.
-        best_round: Set only in a closing update, as are ``by_trainer`` and ``restored_round``. See
-            `umbel.rounds.scripts`.
+        closing: Set if the tensors are from after the loop.
         counts_steps: Whether Umbel sees the single steps, so that a restart can skip them.
         noise_multiplier: See `DpSgd`. It is infinite for weights that no row was read for.
     """
@@ -186,13 +185,9 @@ class Trained(NamedTuple):
     planned: int
     paused: bool
     corrected: Collection[str]
-    closing: bool
     checkpoint: Checkpoint
     narrowed: str
-    best_round: int = 0
-    by_trainer: bool = False
-    restored_round: int = 0
-    unasked: bool = False  # the script has not asked for the closing round
+    closing: ClosingUpdate | None = None
     counts_steps: bool = False
     noise_multiplier: float | None = None
 

@@ -340,7 +340,6 @@ class ScriptRun(ABC):
             planned=planned,
             paused=paused,
             corrected=(),
-            closing=False,
             checkpoint=checkpoint,
             narrowed=self._model.weights.narrowed,
             counts_steps=current.done > 0,

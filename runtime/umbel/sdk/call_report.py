@@ -1,5 +1,6 @@
 """What an adapter or a script has to say about one call of the user's code, beside the call's result."""
 
+from umbel.common.contracts.closing_round import ClosingUpdate
 from umbel.sdk.reported_metrics import Remark
 
 
@@ -13,11 +14,7 @@ class CallReport:
     columns: tuple[str, ...] = ()  # the names of the inputs that an adapter has seen the model get
     optimizers_idle: bool = False  # an adapter has watched the optimizers, and none has made a step
     resumed: bool = False  # the job's script has resumed from a checkpoint
-    closing: bool = False  # the job's script has sent its weights after its loop
-    best_round: int = 0  # with the next two: what those weights are; see `umbel.rounds.scripts`
-    by_trainer: bool = False
-    restored_round: int = 0
-    unasked: bool = False  # the script has not asked for the closing round
+    closing: ClosingUpdate | None = None  # the job's script has sent its weights after its loop
 
     def add(self, *remarks: Remark) -> None:
         self.remarks += remarks

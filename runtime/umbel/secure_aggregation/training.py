@@ -9,7 +9,6 @@ from umbel.aggregation.fixed_point import Words
 from umbel.aggregation.gains import compute_gains
 from umbel.aggregation.release import Reducer
 from umbel.algorithms.qfedavg import TRAINING_LOSS
-from umbel.common.contracts.closing_round import disclose_under_masks
 from umbel.common.contracts.subgroup_levels import with_missing
 from umbel.core.task_batch import JoinedJob
 from umbel.secure_aggregation import server_parameters
@@ -17,21 +16,14 @@ from umbel.secure_aggregation.identity import Objection
 from umbel.secure_aggregation.masking_silo import MaskingSilo, OpenSum, PendingMetrics, token_of
 from umbel.secure_aggregation.update_words import Frames, UnfitUpdate, UpdateWords, layout_digest
 from umbel.wire import umbel_pb2 as pb
+from umbel.wire.closing_updates import read_closing, write_closing
 from umbel.wire.evaluations import metrics_of
 
 MASKED = "masked"  # the codec in the header of a masked update
 
-# The only fields that are copied into what the server gets.
+# The only fields that are copied into what the server gets, besides those of `ClosingUpdate.under_masks`.
 PLAIN_EVALUATION_FIELDS = ("job_uid", "round", "attempt", "epoch", "columns")
-PLAIN_UPDATE_FIELDS = (
-    *PLAIN_EVALUATION_FIELDS,
-    "receipt",
-    "resumed",
-    "closing",
-    "by_trainer",
-    "unasked",
-    "lost_rounds",
-)
+PLAIN_UPDATE_FIELDS = (*PLAIN_EVALUATION_FIELDS, "receipt", "resumed", "lost_rounds")
 
 
 def mask_update(
@@ -94,7 +86,8 @@ def mask_update(
         metrics=metrics,
     )
     fields = {name: getattr(header, name) for name in PLAIN_UPDATE_FIELDS}
-    fields["best_round"] = disclose_under_masks(header.best_round, by_trainer=header.by_trainer)
+    if closing := read_closing(header):
+        fields |= write_closing(closing.under_masks())
     return pb.UpdateHeader(**fields, length=8 * words.length, codec=MASKED), blocks
 
 

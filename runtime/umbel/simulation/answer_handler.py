@@ -3,7 +3,6 @@
 from collections.abc import Callable, Mapping
 
 from umbel.client.reporting.explanations import refused, too_few_for_results
-from umbel.common.contracts.closing_round import disclose_under_masks
 from umbel.common.contracts.gain_baselines import INITIAL, BaselineMetrics, select_baselines
 from umbel.core.coordinator import Coordinator
 from umbel.core.evaluation_sums import describe_evaluation
@@ -84,9 +83,6 @@ class AnswerHandler:
         planned = trained.planned[place]
         gradients = trained.gradients[place]
         notes = trained.notes.get(place, NO_NOTES)
-        best_round = notes.best_round
-        if best_round and self._has_masks:
-            best_round = disclose_under_masks(best_round, by_trainer=notes.by_trainer)
         event = ev.UpdateArrived(
             silo=silo,
             epoch=EPOCH,
@@ -99,12 +95,8 @@ class AnswerHandler:
             scalars=scalars,
             cut_short=notes.cut_short,
             resumed=notes.resumed,
-            closing=notes.closing,
+            closing=notes.closing.under_masks() if notes.closing and self._has_masks else notes.closing,
             columns=notes.columns,
-            best_round=best_round,
-            by_trainer=notes.by_trainer,
-            unasked=notes.unasked,
-            restored_round=0 if self._has_masks else notes.restored_round,  # it may depend on the silo's rows
         )
         self.arriving = trained.states[place]
         arrival = Arrival(

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from umbel.common.contracts.closing_round import LOST_BEST
+from umbel.common.contracts.closing_round import LOST_BEST, ClosingUpdate
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 from umbel.rounds.attempt import DONE
@@ -21,7 +21,7 @@ def test_a_closing_round_that_did_not_happen_is_explained(best_round: int, code:
     play = Play(job(app={"script": "train.py"}, rounds={"total": 5}))
     play.join_all()
     play.whole_round(loss=1.0)
-    play.tell(replace(make_full_update("s0", round=2), closing=True, best_round=best_round))
+    play.tell(replace(make_full_update("s0", round=2), closing=ClosingUpdate(best_round=best_round)))
     for silo in ("s1", "s2", "s3"):
         play.decline(silo, reason=DONE)
     if best_round != LOST_BEST:  # its update was accepted, so one more attempt lets that script end
@@ -47,7 +47,7 @@ def test_a_closing_round_needs_no_room_in_the_total() -> None:
     play.join_all()
     play.whole_round(loss=1.0)
     for silo in ("s0", "s1", "s2", "s3"):
-        play.tell(replace(make_full_update(silo, round=2), closing=True, best_round=1))
+        play.tell(replace(make_full_update(silo, round=2), closing=ClosingUpdate(best_round=1)))
     assert last(play.done, do.Commit).round == 2
 
 
@@ -57,6 +57,6 @@ def test_only_a_closing_round_that_was_asked_for_has_to_change_the_model(unasked
     play.join_all()
     play.whole_round(loss=1.0)
     for silo in ("s0", "s1", "s2", "s3"):
-        play.tell(replace(make_full_update(silo, round=2), closing=True, unasked=unasked))
+        play.tell(replace(make_full_update(silo, round=2), closing=ClosingUpdate(unasked=unasked)))
     play.tell(ev.Committed(2, 1, changed=False))
     assert play.engine.snapshot().get("closed_unchanged", False) != unasked

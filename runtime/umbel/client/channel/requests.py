@@ -8,6 +8,7 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+from umbel.common.contracts.closing_round import ClosingUpdate
 from umbel.sdk.pooled import Pooled
 
 Message = dict[str, Any]
@@ -111,11 +112,7 @@ class TrainingReply:
     cut_short: bool = False
     columns: Sequence[str] = ()
     resumed: bool = False
-    closing: bool = False
-    best_round: int = 0
-    by_trainer: bool = False
-    restored_round: int = 0
-    unasked: bool = False
+    closing: ClosingUpdate | None = None
     lost_rounds: int = 0
     reply_bound: float = 0.0  # see `Algorithm.reply_bound`
 
@@ -170,4 +167,6 @@ def to_message(result: Result) -> Message:
 
 def to_result(message: Message) -> Result:
     given = dict(message)
+    if closing := given.get("closing"):
+        given["closing"] = ClosingUpdate(*closing)
     return _KINDS[given.pop("kind")](**given)

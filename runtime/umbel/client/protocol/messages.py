@@ -27,6 +27,7 @@ from umbel.tensors.codecs import CODECS, INT4, INT8_TENSORS
 from umbel.tensors.frozen import patterns
 from umbel.tensors.layout import DTYPES, Layout, LayoutError, Tensor
 from umbel.wire import umbel_pb2 as pb
+from umbel.wire.closing_updates import write_closing
 
 PROTOCOL_VERSIONS = (1,)
 TRAINING_FEATURES = (
@@ -174,11 +175,7 @@ def reply(running: RunningTask, job_uid: str, result: Result, length: int, codec
         steps_planned=result.steps_planned,
         cut_short=result.cut_short,
         resumed=result.resumed,
-        closing=result.closing,
-        best_round=result.best_round,
-        by_trainer=result.by_trainer,
-        unasked=result.unasked,
-        restored_round=result.restored_round,
+        **write_closing(result.closing),
         lost_rounds=result.lost_rounds,
         gradients=result.gradients,
         scalars=result.scalars,

@@ -279,10 +279,6 @@ class ScriptClient(Client):
         counter.stopped = trained.paused
         counter.report.resumed = self._resumed
         counter.report.closing = trained.closing
-        counter.report.best_round = trained.best_round
-        counter.report.by_trainer = trained.by_trainer
-        counter.report.unasked = trained.unasked
-        counter.report.restored_round = trained.restored_round
         if trained.narrowed:
             counter.report.add(Remark(NARROWED, f"{trained.narrowed!r} {NARROWED}"))
         self.checkpoint = trained.checkpoint.folder

@@ -37,12 +37,12 @@ from pathlib import Path
 from typing import Any
 
 from umbel.common.contracts import failure_codes
-from umbel.common.contracts.closing_round import LOST_BEST
+from umbel.common.contracts.closing_round import LOST_BEST, ClosingUpdate
 from umbel.script.checkpoint import KeptObjects, LoopPosition, new_folder, writing
 from umbel.script.client_link import ClientLink
 from umbel.script.ending import EndingRun, FinalWeights
 from umbel.script.errors import ScriptError
-from umbel.script.messages import MODEL, Checkpoint, Nothing, Trained
+from umbel.script.messages import MODEL, Checkpoint, Nothing
 from umbel.script.run import Epoch, ScriptRound, Stage, Work
 from umbel.script.trainers.best_weights import BestWeights
 from umbel.script.trainers.examples import count_silo_examples
@@ -446,15 +446,15 @@ class TrainerRun(EndingRun):
     def _find_round(self, digest: bytes) -> int:
         return max(0, self.best.find_round(digest, self._model.loaded_digest))
 
-    def _describe_closing(self, trained: Trained) -> Trained:
-        """If the closing weights are the global model of an earlier round, adds that round's number to the update."""
+    def _describe_closing(self) -> ClosingUpdate:
+        """If the closing weights are the global model of an earlier round, names that round."""
         best_round = self.best.find_round(self._model.identify(), self._model.loaded_digest)
         # Weights that the script has chosen in a way of its own may be meant to differ between the silos.
         if not (self.closes_by or self.best.list_paths() or (self._closes_unasked and best_round > 0)):
-            return trained._replace(restored_round=max(0, best_round))
+            return ClosingUpdate(restored_round=max(0, best_round))
         if best_round == LOST_BEST:
             self.remark("best lost", BEST_LOST)
-        return trained._replace(best_round=best_round, by_trainer=self._closes_by_itself)
+        return ClosingUpdate(best_round=best_round, by_trainer=self._closes_by_itself)
 
     def end(self) -> None:
         self.final_validation.send_held_back()

@@ -21,6 +21,7 @@ from umbel.server.worker_thread import SMALL_BYTES, to_the_end
 from umbel.tensors import codecs
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire import zstd
+from umbel.wire.closing_updates import read_closing
 from umbel.wire.frames import FrameError
 from umbel.wire.transport import Bytes
 
@@ -191,11 +192,7 @@ class UpdateReceiver:
             norm=0.0,
             scalars={},
             resumed=header.resumed,
-            closing=header.closing,
-            best_round=header.best_round,
-            by_trainer=header.by_trainer,
-            unasked=header.unasked,
-            restored_round=header.restored_round,
+            closing=read_closing(header),
             lost_rounds=header.lost_rounds,
             columns=tuple(header.columns),
         )
@@ -230,11 +227,7 @@ def _arrived(silo: str, header: pb.UpdateHeader, norm: float, pooled_only: Colle
         steps_planned=header.steps_planned,
         cut_short=header.cut_short,
         resumed=header.resumed,
-        closing=header.closing,
-        best_round=header.best_round,
-        by_trainer=header.by_trainer,
-        unasked=header.unasked,
-        restored_round=header.restored_round,
+        closing=read_closing(header),
         lost_rounds=header.lost_rounds,
         columns=tuple(header.columns),
         gradients=header.gradients,
