@@ -25,7 +25,7 @@ import distributed
 from helpers.busy import app
 
 from umbel import Context
-from umbel.client.loader import load as load_client
+from umbel.client.loader import load_code
 from umbel.manifest.built import Job
 from umbel.simulation.create_simulator import create_simulator
 from umbel.simulation.executors.machines import Machines
@@ -47,7 +47,7 @@ def simulator(work: tuple[int, int], folder: str, machines: Machines) -> Simulat
     config = {"size": work[0], "steps": work[1]}
     job = Job("busy:app", rounds=rounds, config=config, evaluation={"everyRounds": 0}).manifest
     plan = prepare(job, {}, {"population": 100_000, "cohort": COHORT, "dataset": "part-{client}"})
-    made = create_simulator(load_client("busy:app", [str(HELPERS)]), plan, Path(folder), print, machines)
+    made = create_simulator(load_code("busy:app", [str(HELPERS)]), plan, Path(folder), print, machines)
     assert isinstance(made, Simulator)
     return made
 

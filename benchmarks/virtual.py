@@ -19,7 +19,7 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from umbel.client.loader import load as load_client
+from umbel.client.loader import load_code
 from umbel.core.task_batch import TaskBatch
 from umbel.job import Strategy, load
 from umbel.simulation.create_simulator import create_simulator
@@ -39,7 +39,7 @@ def simulator(scratch: Path, population: int, workers: int = 1, **spec: object) 
     spec["evaluation"] = job.spec.evaluation.model_copy(update={"every_rounds": 0})
     job = job.model_copy(update={"spec": job.spec.model_copy(update=spec)})
     plan = prepare(job, read(EXAMPLE), {"population": population, "cohort": COHORT, "device": DEVICE})
-    app = load_client(job.spec.app.client, [str(EXAMPLE)])
+    app = load_code(job.spec.app.client, [str(EXAMPLE)])
     state = Path(tempfile.mkdtemp(dir=scratch))
     made = create_simulator(app, plan, state, print, Machines(workers, source=str(EXAMPLE)))
     assert isinstance(made, Simulator)

@@ -30,7 +30,7 @@ from pfl.metrics import Weighted
 from pfl.model.pytorch import PyTorchModel
 from torch.nn.functional import cross_entropy
 
-from umbel.client.loader import load as load_client
+from umbel.client.loader import load_code
 from umbel.manifest.built import Job
 from umbel.simulation.create_simulator import create_simulator
 from umbel.simulation.settings import prepare
@@ -47,7 +47,7 @@ def umbels(name: str) -> Iterator[object]:
     rounds = {"total": MOST, "overSelection": 1}
     job = Job(f"cnn:{name}", rounds=rounds, config=config, evaluation={"everyRounds": 0}).manifest
     plan = prepare(job, {}, {"population": CLIENTS, "cohort": COHORT, "dataset": "part-{client}"})
-    made = create_simulator(load_client(f"cnn:{name}", [str(HERE)]), plan, Path("."), print)
+    made = create_simulator(load_code(f"cnn:{name}", [str(HERE)]), plan, Path("."), print)
     assert isinstance(made, Simulator)
     return made.run()
 

@@ -27,6 +27,7 @@ from umbel.client.checked_client import CheckedClient, SiloInfo
 from umbel.client.loader import load_app
 from umbel.client.protocol import messages, reuse
 from umbel.client.protocol.transfer import Transfer
+from umbel.client.roles import SiloCode
 from umbel.client.storage.client_files import ClientFiles
 from umbel.common.contracts.continued_job import JOB_VARIABLE, STATE_VARIABLE
 from umbel.core.coordinator import Coordinator
@@ -65,7 +66,7 @@ class Crash(BaseException):
 
 
 class SiloProcess:
-    def __init__(self, app, info: SiloInfo, welcome: pb.Welcome, noise: Noise | None) -> None:
+    def __init__(self, code: SiloCode, info: SiloInfo, welcome: pb.Welcome, noise: Noise | None) -> None:
         info.state.mkdir(exist_ok=True)
         job = replace(messages.job(welcome), noise=noise)
         query = job.query
@@ -74,8 +75,8 @@ class SiloProcess:
             job.model.empty(),
             query.reply.empty()[: job.reply_bytes] if job.reply_bytes else None,
         )
-        self.app, self.files = app, ClientFiles(info.state, job.uid)
-        self.client = CheckedClient(self.app, info, job, self.buffers, self.files)
+        self.app, self.files = code.client, ClientFiles(info.state, job.uid)
+        self.client = CheckedClient(code, info, job, self.buffers, self.files)
         self.transfer = Transfer(job, query.up, self.buffers)
         self.last_task: pb.Task | None = None  # with ``last_outcome``: what the wire process keeps for a new attempt
         self.last_outcome = None
@@ -124,6 +125,9 @@ class Deployment:
 
     def new_app(self):
         return Quadratic()
+
+    def new_silo_code(self, info: SiloInfo) -> SiloCode:
+        return SiloCode(self.new_app())
 
     def prepare(self) -> None:
         with self.environment_of("server"):
@@ -233,7 +237,7 @@ class Deployment:
             with self.environment_of(name):
                 noise = self.noise if self.case.noise == "Example" else None
                 info = SiloInfo(name, self.datasets[name], self.folder / name, self.job.spec.app.client)
-                self.silos[name] = SiloProcess(self.new_app(), info, welcome, noise)
+                self.silos[name] = SiloProcess(self.new_silo_code(info), info, welcome, noise)
         self.core.receipts.claim(name, self.silos[name].files.receipt)
         self.core.declare_weight(name, problem.SITE_WEIGHTS.get(name, 0) * self.case.site_weights)
         self.core.handle(

@@ -15,7 +15,11 @@ from reference.deployment import Deployment
 from reference.masked import MaskedDeployment
 
 from umbel.client import initial
-from umbel.client.scripts.client import ScriptClient
+from umbel.client.roles import ModelRequest
+from umbel.client.scripts.client import ScriptClient, ScriptSettings
+from umbel.client.scripts.code import SiloScript, find_script
+from umbel.client.scripts.sample import SampleModelMaker
+from umbel.client.scripts.stores import DiskCheckpoints
 from umbel.job import JobError
 from umbel.rounds import events as ev
 from umbel.rounds.attempt import DONE
@@ -51,10 +55,18 @@ class Script(ScriptClient):
 class Scripted(Deployment):
     apps: list[Script]
 
-    def new_app(self) -> Script:
+    @property
+    def script(self):
         """The server takes a silo's data for the sample."""
-        self.apps.append(app := Script(self.job.spec.app.command._replace(sample=str(self.paths["a"])), [str(HERE)]))
-        return app
+        return find_script(self.job.spec.app.command._replace(sample=str(self.paths["a"])), [str(HERE)])
+
+    def new_app(self) -> SampleModelMaker:
+        self.maker = SampleModelMaker(self.script, ModelRequest())
+        return self.maker
+
+    def new_silo_code(self, info) -> SiloScript:
+        self.apps.append(app := Script(self.script, ScriptSettings(), DiskCheckpoints(info.state, info.silo)))
+        return SiloScript(self.script, app)
 
     def perform(self, action, task, cut=None):
         result, answer = super().perform(action, task, cut)
@@ -123,11 +135,11 @@ def test_a_refusal_names_the_script_and_the_setting(setting: tuple[str, Any], tm
 
 
 def test_strategies_that_change_the_steps_are_refused_without_torch(tmp_path: Path) -> None:
-    Scripted(ScriptCase(), tmp_path)
+    maker = Scripted(ScriptCase(), tmp_path).maker
     for name in NEED_TORCH:
         training = {"rounds": 4, "strategy": name, "strategy_parameters": ScriptCase(name).parameters}
         with pytest.raises(initial.JobRefused, match=f"spec.app.script: {name} needs a torch module"):
-            initial.check_job(Scripted.apps[0], training, 0, {}, (), made=True)
+            initial.check_job(maker, training, 0, {}, (), made=True)
 
 
 def test_every_value_occurs() -> None:

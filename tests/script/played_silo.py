@@ -1,7 +1,7 @@
 """A silo with a trainer's script, whose rounds and restarts a test plays."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import replace
+from dataclasses import fields, replace
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -10,7 +10,16 @@ import numpy as np
 
 from umbel import script
 from umbel.script.loop_run import LoopRun
-from umbel.script.messages import MODEL, Checkpoint, LoopReached, ScriptTask, TopReached, Trained, Validated
+from umbel.script.messages import (
+    MODEL,
+    Checkpoint,
+    JobConstants,
+    LoopReached,
+    ScriptTask,
+    TopReached,
+    Trained,
+    Validated,
+)
 from umbel.script.trainers import TrainerRun
 from umbel.script.weights import digest_of
 from umbel.sdk.reported_metrics import Remark
@@ -19,6 +28,12 @@ from .script_client import Steps
 from .study import Study
 
 FRAMEWORKS = ["lightning", "transformers", "keras"]
+
+
+def make_task(**values: Any) -> ScriptTask:
+    """Returns a task with these fields of its own or of its `JobConstants`."""
+    constants = {field.name: values.pop(field.name) for field in fields(JobConstants) if field.name in values}
+    return ScriptTask(job=JobConstants(**{"metrics": ["loss"], **constants}), **values)
 
 
 class Killed(BaseException):
@@ -55,9 +70,7 @@ class PlayedSilo:
         self._published = published
         self._shares = shares or {}
         self._kills = set(kills)
-        self._next = ScriptTask(
-            round=1, metrics=["loss"], **{"kind": "train", "plain_mean": True, "wants_top": True, **task}
-        )
+        self._next = make_task(**{"kind": "train", "round": 1, "plain_mean": True, "wants_top": True, **task})
         self.model: dict[str, Any] = {}
         self.frozen: Mapping[str, str] = {}  # the digests of the weights that `model` lacks
         self.steps: list[Steps] = []  # of each update

@@ -6,7 +6,8 @@ from typing import Any, NamedTuple
 import numpy as np
 from contexts import make_context
 
-from umbel.client.loader import load
+from umbel.client.loader import load_code
+from umbel.client.roles import SiloSetup
 from umbel.core.task_batch import JoinedJob
 from umbel.sdk.context import Context, Dataset, call_of
 from umbel.sdk.step_counter import StepCounter
@@ -22,11 +23,16 @@ class Steps(NamedTuple):
     planned: int
 
 
+def make_client(reference: str, folder: Path, state: Path) -> Any:
+    """Returns the client of a real silo for the script in ``folder``."""
+    return load_code(reference, [str(folder)]).join_silo(SiloSetup("a", state)).client
+
+
 class Alone:
     """The only silo of a job, so that a committed update is the next model."""
 
     def __init__(self, study: Study, folder: Path, args: str = "", script: str = "linear.py") -> None:
-        self.client: Any = load(f"{script} --data {{data}} {args}", [str(study.folder)])
+        self.client = make_client(f"{script} --data {{data}} {args}", study.folder, folder)
         self._fields: dict[str, Any] = {"dataset": Dataset("", study.data["silo-1"]), "state_dir": folder, "job": JOB}
         self.model = np.zeros(3)
         self.state = {}

@@ -17,14 +17,14 @@ from safetensors.numpy import load_file
 from umbel.client.channel.memory import Shared
 from umbel.client.channel.requests import DeclinedReply, TaskRequest, TrainingReply
 from umbel.client.checked_client import CheckedClient, SiloInfo
-from umbel.client.loader import load
+from umbel.client.loader import load_code
 from umbel.client.reporting import notices
-from umbel.client.scripts.start import SharedModel
+from umbel.client.roles import SharedModel, SiloSetup
 from umbel.client.storage.client_files import ClientFiles
 from umbel.core.task_batch import JoinedJob
 from umbel.runner.simulated import simulation_checkpoints
 from umbel.script.checkpoint import KeptObjects, LoopPosition
-from umbel.script.messages import ScriptTask
+from umbel.script.messages import JobConstants, ScriptTask
 from umbel.sdk.context import Dataset
 from umbel.sdk.seeding import new_secret
 from umbel.tensors.layout import Layout
@@ -43,8 +43,9 @@ class Silo:
         self.data = study.data["silo-1"]
         self.state = state
         self.shared = Shared.create()
-        self.app: Any = load("counting.py {data}", [str(study.folder)])
-        self.app.shared = SharedModel(self.shared.working, JOB.model)
+        setup = SiloSetup("a", state, shared=SharedModel(self.shared.working, JOB.model))
+        self._code = load_code("counting.py {data}", [str(study.folder)]).join_silo(setup)
+        self.app: Any = self._code.client
         self._buffers = self.shared.buffers(JOB)
         self.round = 0
         self.receipt = 0
@@ -55,7 +56,7 @@ class Silo:
         self.state.mkdir(exist_ok=True)
         self.files = ClientFiles(self.state, uid)
         info = SiloInfo("a", Dataset("", self.data), self.state, "counting.py")
-        self._client = CheckedClient(self.app, info, JOB, self._buffers, self.files)
+        self._client = CheckedClient(self._code, info, JOB, self._buffers, self.files)
 
     def train(self) -> float | None:
         """Returns what the script has added to its weights, or None if the silo declines."""
@@ -188,7 +189,7 @@ def test_what_kept_objects_share_they_share_after_a_restart(tmp_path: Path) -> N
 
 @pytest.mark.parametrize("was_secret", [False, True])
 def test_restored_generators_become_secret_unless_they_were(tmp_path: Path, was_secret: bool) -> None:
-    silo: Any = SimpleNamespace(**vars(ALONE) | {"task": ScriptTask("train", secret=new_secret())})
+    silo: Any = SimpleNamespace(**vars(ALONE) | {"task": ScriptTask("train", JobConstants(secret=new_secret()))})
     KeptObjects([]).saver(LoopPosition(0, 0), silo if was_secret else ALONE, tmp_path)()
     following = random.random()
     KeptObjects([]).restore(tmp_path, silo)

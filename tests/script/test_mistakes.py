@@ -9,7 +9,6 @@ import pytest
 from contexts import make_context
 
 import umbel
-from umbel.client.loader import load
 from umbel.common.contracts.closing_round import ClosingUpdate
 from umbel.core.task_batch import JoinedJob
 from umbel.errors import CliError
@@ -21,6 +20,7 @@ from umbel.sdk.context import Context, call_of
 from umbel.tensors import frozen
 from umbel.tensors.layout import Layout
 
+from .script_client import make_client
 from .study import Study, outcomes
 
 pytestmark = pytest.mark.process
@@ -46,7 +46,7 @@ class Silo:
 
     def __init__(self, folder: Path, body: str) -> None:
         (folder / "train.py").write_text(HEAD + body)
-        self.client: Any = load("train.py", [str(folder)])
+        self.client = make_client("train.py", folder, folder)
         self.folder, self.state, self.round, self.layout = folder, {}, 0, Layout(())
 
     def context(self, **fields: Any) -> Context:
@@ -235,7 +235,7 @@ assert np.isnan(script.report(20, loss=0.0)["loss"])
 
 def test_a_real_silo_takes_no_value_from_the_server(silo_with: Any) -> None:
     silo = silo_with('for epoch in script.rounds(range(2), model, examples=1): model["w"] += float(sys.argv[1])')
-    silo.client = load("config.rate=3 train.py {rate}", [str(silo.folder)])
+    silo.client = make_client("config.rate=3 train.py {rate}", silo.folder, silo.folder)
     silo.train(config={"rate": 5})
     assert silo.model["w"].tolist() == [3]
 

@@ -20,7 +20,7 @@ from safetensors.numpy import load_file
 from umbel.script.client_link import ClientLink
 from umbel.script.connection import ScriptConnection
 from umbel.script.errors import ScriptError
-from umbel.script.messages import LoopReached, ModelDescription, Nothing, RankPlace, ScriptTask, Validated
+from umbel.script.messages import JobConstants, LoopReached, ModelDescription, Nothing, RankPlace, ScriptTask, Validated
 
 from .study import Study
 
@@ -147,7 +147,7 @@ def test_a_script_that_has_started_other_ranks_is_refused(group: None) -> None:
 
 
 def test_ranks_stop_together_and_have_to_report_the_same(link: ClientLink, group: None) -> None:
-    link.task = ScriptTask("evaluate", metrics=["loss"])
+    link.task = ScriptTask("evaluate", JobConstants(metrics=["loss"]))
     for stopped in (False, True):
         with first_rank_says("STEPS", stopped):
             assert link.is_stopped() == stopped

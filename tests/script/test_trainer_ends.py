@@ -14,7 +14,7 @@ import torch
 from umbel import script
 from umbel.common.contracts.closing_round import LOST_BEST
 from umbel.script.loop_run import LoopRun
-from umbel.script.messages import ScriptTask, Trained, Validated
+from umbel.script.messages import JobConstants, ScriptTask, Trained, Validated
 from umbel.script.trainers.best_files import BestFiles
 
 from .played_silo import FRAMEWORKS, Killed, PlayedSilo
@@ -111,7 +111,7 @@ def test_a_later_call_evaluates_the_final_model(framework: str, cap: int, loss: 
 @pytest.mark.parametrize(("words", "sent"), [("", {"loss": 0}), ("reports", {"loss": 0, "accuracy": 0.75})])
 def test_a_script_may_still_report_more_metrics_itself(words: str, sent: dict[str, float], tmp_path: Path) -> None:
     silo = OverfittingSilo()
-    silo._next = replace(silo._next, metrics=["loss", "accuracy"])
+    silo._next = replace(silo._next, job=JobConstants(["loss", "accuracy"]))
     silo.run(tmp_path, f"transformers best {words}")
     assert (len(silo.losses), silo.validation.metrics) == (6, sent)
 

@@ -13,7 +13,7 @@ import umbel
 from umbel import script
 from umbel.script.errors import ScriptError
 from umbel.script.loop_run import LoopRun
-from umbel.script.messages import ScriptTask, Trained, Validated
+from umbel.script.messages import JobConstants, ScriptTask, Trained, Validated
 from umbel.sdk.api import WrongResult
 from umbel.sdk.pooled import Pooled
 
@@ -28,7 +28,7 @@ LENGTHS = (3, 4, 30, 5, 19)
 class RecordingSilo(PlayedSilo):
     def __init__(self, metrics: list[str]) -> None:
         super().__init__(published=lambda _: POOLED_LOSS)
-        self._next = replace(self._next, metrics=["loss", *metrics])
+        self._next = replace(self._next, job=JobConstants(["loss", *metrics]))
         self.task = ScriptTask("initial")
         self.checkpoints = Path("state").absolute()
         self.validations: list[Validated] = []

@@ -17,7 +17,7 @@ from torch.utils.data import DataLoader, TensorDataset
 import umbel
 from umbel import script
 from umbel.script.loop_run import LoopRun
-from umbel.script.messages import ScriptTask, Validated
+from umbel.script.messages import JobConstants, ScriptTask, Validated
 from umbel.script.trainers.logged_metrics import LoggedMetrics
 
 from .played_silo import PlayedSilo
@@ -51,7 +51,7 @@ class PoolingSilo(PlayedSilo):
 @pytest.fixture
 def silo(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> PoolingSilo:
     silo = PoolingSilo()
-    silo._next = replace(silo._next, metrics=["loss", "auc", "f1_score", "recall"])
+    silo._next = replace(silo._next, job=JobConstants(["loss", "auc", "f1_score", "recall"]))
     silo.task, silo.checkpoints = ScriptTask("initial"), tmp_path / "state"
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(script, "_run", LoopRun(silo))

@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from umbel.script.messages import Checkpoint, ScriptTask, Trained, Validated
+from umbel.script.messages import Checkpoint, JobConstants, ScriptTask, Trained, Validated
 from umbel.script.trainers import TrainerRun
 from umbel.script.trainers import run as run_module
 from umbel.script.weights import TreeWeights
@@ -36,7 +36,9 @@ Transition = tuple[str, str, str]  # the state before, the method, and the state
 def task(kind: Any, round_: int, **fields: Any) -> ScriptTask:
     """The model of a training is the one that the round before it has made."""
     model = round_ - 1 if kind == "train" else round_
-    return ScriptTask(kind, round=round_, digest=b"%d" % model, metrics=["loss", "auc"], plain_mean=True, **fields)
+    return ScriptTask(
+        kind, JobConstants(["loss", "auc"]), round=round_, digest=b"%d" % model, plain_mean=True, **fields
+    )
 
 
 class ListedTasks:

@@ -20,11 +20,10 @@ from umbel.client.environment import breakpoints, workdir
 from umbel.client.ranks.place import ALONE, Place
 from umbel.client.reporting import notices, own_metrics
 from umbel.client.reporting.notices import Notices
-from umbel.client.scripts.client import ScriptClient
+from umbel.client.roles import SiloCode
 from umbel.client.storage.client_files import ClientFiles
 from umbel.common.contracts import failure_codes
 from umbel.common.contracts.failure_report import CODE, DATA, Failure, add_remedy
-from umbel.common.contracts.script_command import ScriptCommand
 from umbel.core import example_dp
 from umbel.core.caller import Caller, Unfinished, describe_remark
 from umbel.core.participant import Participant
@@ -93,7 +92,7 @@ class CheckedClient(Caller):
 
     def __init__(
         self,
-        app: Client,
+        code: SiloCode,
         info: SiloInfo,
         job: JoinedJob,
         buffers: Buffers,
@@ -103,7 +102,8 @@ class CheckedClient(Caller):
     ) -> None:
         super().__init__(job, buffers.working, follows=place.rank > 0)
         self.may_fail_on_data = job.noise is None and not job.metric_rules.has_noise
-        self._app = app
+        self._code = code
+        self._app = code.client
         self._info = info
         self._broadcast = buffers.broadcast
         self._place = place
@@ -121,7 +121,7 @@ class CheckedClient(Caller):
             raise AppError(str(error)) from None
         self._model_settings = ""  # known only if this silo has had to call `initial`
         begins = bool(job.local_parameters) and files is not None and files.is_new
-        if begins or (job.model.frozen and not ScriptCommand.of(info.client)):  # a running script shows its own
+        if begins or (job.model.frozen and not code.checks_frozen):
             self._make_own(dict(job.model.frozen), begins)
 
     def _make_own(self, frozen: dict[str, str], begins: bool) -> None:
@@ -131,7 +131,7 @@ class CheckedClient(Caller):
         """
         job = self.job
         local = self.job.local_parameters
-        made = _or_app_error("initial", lambda: initial.make(self._app, job.seed, job.config, local))
+        made = _or_app_error("initial", lambda: initial.make(self._code, job.seed, job.config, local))
         self._model_settings = made.settings
         fault = difference(frozen, made.frozen)
         if fault:
@@ -144,10 +144,9 @@ class CheckedClient(Caller):
         """Returns how many examples the silo has now. Raises AppError."""
         self._task = NO_TASK
         seeding.seed_globals(self.job.seed, 0, self._info.silo)
-        call = Call(job=self.job)
-        number = _or_app_error("num_examples", lambda: self._app.num_examples(self.context("", call)))
-        if isinstance(self._app, ScriptClient):
-            _or_app_error("num_examples", partial(self.forward_remarks, self._info.silo, call.report))
+        number, remarks = _or_app_error("num_examples", lambda: self._code.count(self.context("", Call(job=self.job))))
+        for remark in remarks:
+            _or_app_error("num_examples", partial(self.handle_remark, self._info.silo, notices.MODEL, remark))
         if number == 0 and allow_zero:
             return 0
         if number == 0 and ROLE_KEY in self.job.config:
@@ -212,8 +211,7 @@ class CheckedClient(Caller):
         task, state, reply = self._unstored
         self._unstored = None
         try:
-            if isinstance(self._app, ScriptClient):
-                self._app.complete_checkpoint()
+            self._code.complete_state()
         except (ScriptFailed, Unsupported) as error:
             log.error("round %d: %s", task.round, error)
             self._notices.tell(notices.CODE, str(error))
@@ -236,8 +234,8 @@ class CheckedClient(Caller):
         return DeclinedReply("its disk is full")
 
     def _remove_old_checkpoints(self, task: TaskRequest) -> None:
-        if self.files is not None and isinstance(self._app, ScriptClient):
-            self.files.remove_script_checkpoints(task, self._app.checkpoint)
+        if self.files is not None:
+            self._code.remove_old_state(self.files, task)
 
     def _attempt(self, task: TaskRequest, state: State, dropped: Callable[[], bool]) -> tuple[Result, State]:
         """Returns the result, and the state that belongs to it."""
@@ -304,7 +302,7 @@ class CheckedClient(Caller):
         if self.job.model.frozen:
             about["frozen"] = json.dumps(dict(self.job.model.frozen))
         # A silo's own config may give its model other settings than the server's has.
-        settings = self._app.model_settings if isinstance(self._app, ScriptClient) else self._model_settings
+        settings = self._code.model_settings or self._model_settings
         if settings:
             about[SETTINGS] = settings
         path = self.files.keep_final(parameters, task, about) if self.files else Path()
@@ -323,8 +321,7 @@ class CheckedClient(Caller):
         self._task = task
         self.published = task.published
         self.closing_round = task.closing_round
-        if isinstance(self._app, ScriptClient):
-            self._app.keeps_best = task.best_round is not None
+        self.keeps_best = task.best_round is not None
         named = (self._broadcast, task.version, task.round, [self._info.silo], [1.0], task.strategy_parameters, [state])
         return TaskBatch(*named, training_loss=task.training_loss, buffer_values=task.buffer_values)
 
@@ -346,7 +343,7 @@ class CheckedClient(Caller):
             columns=notes.columns,
             resumed=notes.resumed,
             closing=notes.closing,
-            lost_rounds=self._app.lost_rounds if isinstance(self._app, ScriptClient) else 0,
+            lost_rounds=notes.lost_rounds,
             reply_bound=self._participant.reply_bound,
         )
         return reply, trained.states[0]

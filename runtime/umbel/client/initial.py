@@ -17,33 +17,28 @@ from collections.abc import Iterable, Mapping, Sequence
 from difflib import get_close_matches
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 
 import numpy as np
 
 from umbel.client.environment import shared_imports, workdir
 from umbel.client.environment.user_process import StartedBy, UserProcess, prepared
-from umbel.client.evaluation_checks import check_evaluation_code
-from umbel.client.loader import LoadError, load
-from umbel.client.scripts.client import ScriptClient
+from umbel.client.loader import LoadError, is_script, load_code
+from umbel.client.roles import ModelMaker, ModelRequest
 from umbel.client.storage.tensor_files import write_tensors
 from umbel.common.contracts import exit_codes, job_code
 from umbel.common.contracts.failure_report import code_of, exception_text
-from umbel.common.contracts.script_command import ScriptCommand
-from umbel.common.contracts.script_length import SCRIPT_ROUNDS
 from umbel.common.processes import forks, lifeline
 from umbel.errors import UmbelError, described, place_of
-from umbel.frameworks.common.adapter import Adapter
 from umbel.manifest import strategies
 from umbel.manifest.traits import Trait
-from umbel.privacy.dp_sgd import DpSgd
-from umbel.sdk.api import Buffer, Client, Frozen, ScriptFailed, Tensors, Unsuitable, Unsupported
+from umbel.sdk.api import Buffer, Frozen, ScriptFailed, Tensors, Unsuitable, Unsupported
 from umbel.sdk.arrays import as_array
 from umbel.sdk.call import Call
 from umbel.sdk.context import Context, changed
 from umbel.sdk.gradient_additions import GradientAdditions
 from umbel.sdk.seeding import seed_globals
-from umbel.tensors.frozen import SCRIPT_FROZEN, digest
+from umbel.tensors.frozen import digest
 from umbel.tensors.layout import DTYPES, SETTINGS, Array, is_float, matches
 from umbel.tensors.placeholder import is_placeholder
 
@@ -54,6 +49,12 @@ class InitialError(UmbelError):
 
 class JobRefused(UmbelError):
     """The error that the client cannot train in this job, wherever the initial model comes from."""
+
+
+class MakesModel(Protocol):
+    """A client, or the job's code in a role that has `initial`."""
+
+    def initial(self, ctx: Context) -> Mapping[str, Any]: ...
 
 
 class InitialModel(NamedTuple):
@@ -86,7 +87,7 @@ class InitialModel(NamedTuple):
 
 
 def make(
-    app: Client,
+    app: MakesModel,
     seed: int,
     config: Mapping[str, Any],
     local: Iterable[str] = (),
@@ -136,14 +137,13 @@ def make(
     )
 
 
-def list_modules(app: Client, reference: str, paths: Iterable[str]) -> list[str]:
-    """Returns the files in the job's folder that its code has imported. Call it after `make`."""
-    files = app.imported if isinstance(app, ScriptClient) else job_code.list_imported_files()
-    return job_code.name_in_folder(files, reference, paths)
+def list_modules(imported_elsewhere: Sequence[str], reference: str, paths: Iterable[str]) -> list[str]:
+    """Returns the files in the job's folder that its code has imported, in another process or else in this one."""
+    return job_code.name_in_folder(imported_elsewhere or job_code.list_imported_files(), reference, paths)
 
 
 def call_initial(
-    app: Client, seed: int, config: Mapping[str, Any], patterns: Sequence[str], *, views: bool, values: bool = True
+    app: MakesModel, seed: int, config: Mapping[str, Any], patterns: Sequence[str], *, views: bool, values: bool = True
 ) -> Mapping[str, Any]:
     """Returns the tensors as the client has made them. See `make`."""
     seed_globals(seed, 0, "")
@@ -154,11 +154,11 @@ def call_initial(
     return returned
 
 
-def converted(app: Client, files: Sequence[Path]) -> tuple[dict[str, Array] | None, bool]:
+def converted(maker: ModelMaker, files: Sequence[Path]) -> tuple[dict[str, Array] | None, bool]:
     """Returns the tensors that the app's library finds in a checkpoint under other names, or None if no library reads
     it, and whether the library expects all tensors that are there. Call it after `make`. Raises JobRefused."""
     try:
-        return (app.converted(files) if files and isinstance(app, Adapter) else None) or (None, False)
+        return (maker.convert(files) if files else None) or (None, False)
     except Unsupported as error:
         raise JobRefused(f"spec.model.initial.uri: {error}") from None
     except Exception as error:  # each library has its own exceptions
@@ -168,30 +168,30 @@ def converted(app: Client, files: Sequence[Path]) -> tuple[dict[str, Array] | No
         ) from None
 
 
-def expect_noise(app: ScriptClient, training: Mapping[str, Any]) -> None:
-    """Lets a script check on the sample that its trainer suits DP-SGD, if the job has it. Call it before `make`."""
-    if "noisy_metrics" in training:
-        app.dp_sgd = DpSgd(clip=1.0, limits=(), metrics=training["noisy_metrics"])  # it trains nothing there
-
-
 def check_job(
-    app: Client, training: Mapping[str, Any], seed: int, config: Mapping[str, Any], local: Sequence[str], *, made: bool
+    maker: ModelMaker,
+    training: Mapping[str, Any],
+    seed: int,
+    config: Mapping[str, Any],
+    local: Sequence[str],
+    *,
+    made: bool,
 ) -> None:
-    """Checks before the job starts that an adapter can train in it. A silo learns the strategy only in round 1.
+    """Checks before the job starts that its code can train in it. A silo learns the strategy only in round 1.
 
     Args:
         training: Fields of a round's context, plus ``zeros`` for `Adapter.check_model`, and ``evaluates_initial``.
         made: Whether `make` was called before, so that the model is checked too.
 
     Raises:
-        JobRefused: The adapter cannot train in this job.
+        JobRefused: The code cannot train in this job.
     """
     fields = dict(training)
     try:
-        check_evaluation_code(app, fields.pop("evaluation_job", None))
+        maker.check_evaluation(fields.pop("evaluation_job", None))
     except Unsuitable as error:
         raise JobRefused(str(error)) from None
-    if not isinstance(app, Adapter | ScriptClient) or not training["rounds"]:
+    if not training["rounds"]:
         return
     name = fields["strategy"]
     zeros = fields.pop("zeros", None)
@@ -205,11 +205,9 @@ def check_job(
     call = Call(gradient_additions=additions, local_parameters=local, single_updates=single)
     job = changed(Context(config=config, seed=seed, **fields), call)
     try:
-        app.check_job(job)
-        if made:
-            app.check_model(job, zeros)
-        if made and evaluates_initial and isinstance(app, ScriptClient):
-            app.check_initial_evaluation()
+        maker.check_training(job, zeros, made=made)
+        if made and evaluates_initial:
+            maker.check_initial_evaluation()
     except Unsupported as error:
         raise JobRefused(str(error)) from None
 
@@ -315,19 +313,22 @@ def main(arguments: list[str] | None = None) -> int:
     own_folder = str(given.out.parent) if workdir.is_read_only() else ""
     try:
         # A script's imports are watched in its own process.
-        watched = contextlib.nullcontext() if ScriptCommand.of(given.client) else shared_imports.watched(given.path)
+        watched = contextlib.nullcontext() if is_script(given.client) else shared_imports.watched(given.path)
         with prepared(UserProcess(StartedBy.SERVER, (own_folder, ""))), watched:
-            app = load(given.client, given.path)
-        if given.training and isinstance(app, ScriptClient):
-            expect_noise(app, given.training)
+            maker = load_code(given.client, given.path).make_model_maker(ModelRequest(given.training or {}))
         check = partial(
-            check_job, app, training=given.training, seed=given.seed, config=given.config, local=given.local_parameters
+            check_job,
+            maker,
+            training=given.training,
+            seed=given.seed,
+            config=given.config,
+            local=given.local_parameters,
         )
         if given.training:
             check(made=False)  # a job that starts from a file goes on if `initial` fails
         views = given.checkpoint is not None
         values = not given.without_values
-        made = make(app, given.seed, given.config, given.local_parameters, views=views, values=values)
+        made = make(maker, given.seed, given.config, given.local_parameters, views=views, values=values)
         if given.training:
             check(made=True)
         if given.optional and is_placeholder(made.arrays):  # the job's model is the file's
@@ -339,13 +340,11 @@ def main(arguments: list[str] | None = None) -> int:
             "frozen": made.frozen,
             "stays": private + made.frozen_bytes,
             "aliases": made.aliases,
-            "umbel.modules": list_modules(app, given.client, given.path),
+            "umbel.modules": list_modules(maker.imported_elsewhere, given.client, given.path),
+            **maker.describe(made.frozen_bytes),
         }
-        if isinstance(app, ScriptClient):
-            description[SCRIPT_FROZEN] = app.describe_frozen(made.frozen_bytes)
-            description[SCRIPT_ROUNDS] = app.sample_rounds or 0
         if given.checkpoint is not None:
-            by_library, expected = converted(app, given.checkpoint)
+            by_library, expected = converted(maker, given.checkpoint)
             arrays = by_library or {}
             names = made.all_names if by_library is None else []
             description |= {"umbel.specs": made.specs, "umbel.tied": made.tied, "umbel.all_names": names}
@@ -355,11 +354,11 @@ def main(arguments: list[str] | None = None) -> int:
     except KeyboardInterrupt:
         raise
     except BaseException as error:  # includes sys.exit and panics of extension modules
-        return _report_error(error, optional=given.optional, is_script=bool(ScriptCommand.of(given.client)))
+        return _report_error(error, optional=given.optional, has_script=is_script(given.client))
     return 0
 
 
-def _report_error(error: BaseException, *, optional: bool, is_script: bool) -> int:
+def _report_error(error: BaseException, *, optional: bool, has_script: bool) -> int:
     """Prints why no model was made, and returns the exit code."""
     if code := code_of(error):
         return _refused(f"{code.name}: {error}", exit_codes.MISCONFIGURED)
@@ -370,10 +369,10 @@ def _report_error(error: BaseException, *, optional: bool, is_script: bool) -> i
         return _refused(f"`initial` raised {described(error)} ({place_of(error)})")
     if error.__cause__ is not None and not isinstance(error.__cause__, ImportError | SystemExit):
         traceback.print_exception(error.__cause__)
-    if isinstance(error, Unsupported) and optional and not is_script:
+    if isinstance(error, Unsupported) and optional and not has_script:
         return 0
     script_error = error.__context__
-    if isinstance(script_error, Unsuitable) and is_script:
+    if isinstance(script_error, Unsuitable) and has_script:
         return _refused(str(error), exit_codes.SCRIPT_REFUSED)
     if isinstance(script_error, ScriptFailed):
         lacks_package = exception_text(script_error).startswith(ModuleNotFoundError.__name__)

@@ -1,4 +1,4 @@
-"""Imports the user's client, which is named as ``module:object``."""
+"""Loads a job's code: a client, which is named as ``module:object``, or a script."""
 
 import importlib
 import importlib.util
@@ -10,7 +10,9 @@ from contextvars import ContextVar
 from pathlib import Path
 from types import ModuleType
 
+from umbel.client.client_code import ClientCode
 from umbel.client.evaluation_client import EvaluationClient, defines
+from umbel.client.roles import JobCode
 from umbel.common.contracts.script_command import STAND_IN, ScriptCommand
 from umbel.errors import UmbelError
 from umbel.sdk import seeding
@@ -24,21 +26,28 @@ class LoadError(UmbelError):
     """The client cannot be loaded. The text is one line with the fault and the remedy."""
 
 
-def load(reference: str, paths: Iterable[str] = ()) -> Client:
-    """Imports the client, as `load_object` does. Raises LoadError.
+def is_script(reference: str) -> bool:
+    """Whether the code will run in a process of its own, so that loading it imports nothing into this one."""
+    return ScriptCommand.of(reference) is not None
 
-    For the reference of a script, it returns the client that runs it.
-    """
+
+def load_code(reference: str, paths: Iterable[str] = ()) -> JobCode:
+    """Finds the script, or imports the client. Raises LoadError."""
+    command = ScriptCommand.of(reference)
+    if command is None:
+        return ClientCode(load(reference, paths))
+    from umbel.client.scripts.code import ScriptCode, find_script
+
+    try:
+        return ScriptCode(find_script(command, paths))
+    except Unsupported as error:
+        raise LoadError(f"spec.app.script: {error}") from None
+
+
+def load(reference: str, paths: Iterable[str] = ()) -> Client:
+    """Imports the client, as `load_object` does. Raises LoadError."""
     if reference == STAND_IN:
         raise LoadError("the job has spec.app.script, which this silo's agent does not support; update the agent")
-    command = ScriptCommand.of(reference)
-    if command:
-        from umbel.client.scripts.client import ScriptClient
-
-        try:
-            return ScriptClient(command, paths)
-        except Unsupported as error:
-            raise LoadError(f"spec.app.script: {error}") from None
     found = load_object(reference, paths)
     if isinstance(found, Client):
         if not defines(found, "fit") and defines(found, "evaluate"):

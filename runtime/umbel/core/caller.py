@@ -75,6 +75,7 @@ class Caller(ABC):
     may_fail_on_data = True  # false in a real silo under differential privacy; see `Remark.of_data`
     published: Mapping[str, float] = {}  # the last value of each metric, if the job has a script
     closing_round: int = 0  # 0 until the scripts' closing round is committed
+    keeps_best = False  # the job has spec.model.keep
 
     def __init__(self, job: JoinedJob, working: Bytes, *, follows: bool = False) -> None:
         self.job = job
@@ -312,6 +313,7 @@ class Caller(ABC):
         silo = batch.silos[index]
         call = Call(counter, additions or GradientAdditions(), job.local_parameters, job=job, published=self.published)
         call.closing_round = self.closing_round
+        call.keeps_best = self.keeps_best
         call.secret = self._secret_for(method)
         if job.weight or job.weights or job.single_updates:
             call.weight = job.weights.get(silo, job.weight)

@@ -17,6 +17,7 @@ class TrainingNotes(NamedTuple):
     resumed: bool = False  # a script has resumed from a checkpoint
     closing: ClosingUpdate | None = None
     columns: tuple[str, ...] = ()  # the model's inputs, if they came from a DataFrame; see `umbel.core.columns`
+    lost_rounds: int = 0  # see `UpdateArrived`
 
 
 NO_NOTES = TrainingNotes()
@@ -26,6 +27,6 @@ def collect_notes(counter: StepCounter) -> TrainingNotes | None:
     """Returns None if there is nothing to report, which spares a simulation an object for most of its clients."""
     cut_short = counter.partial and not counter.planned
     report = counter.report
-    if cut_short or report.resumed or report.closing or report.columns:
-        return TrainingNotes(cut_short, report.resumed, report.closing, report.columns)
+    if cut_short or report.resumed or report.closing or report.columns or report.lost_rounds:
+        return TrainingNotes(cut_short, report.resumed, report.closing, report.columns, report.lost_rounds)
     return None

@@ -11,13 +11,14 @@ from functools import partial
 from pathlib import Path
 
 from umbel.client.environment.user_process import StartedBy, UserProcess, prepared
-from umbel.client.loader import LoadError, load, print_cause
-from umbel.client.scripts.client import ScriptClient
-from umbel.common.contracts.script_command import ScriptCommand
+from umbel.client.loader import LoadError, is_script, load_code, print_cause
+from umbel.client.roles import Script
+from umbel.client.scripts.sample import run_on_sample
 from umbel.common.processes import lifeline
 from umbel.errors import UmbelError, described, place_of
 from umbel.export import formats
 from umbel.export.messages import ExportRequest
+from umbel.script.messages import ScriptTask
 from umbel.sdk.api import ScriptFailed
 from umbel.sdk.context import Context
 
@@ -44,14 +45,15 @@ def main(request: ExportRequest) -> int:
 
 def _export(request: ExportRequest) -> None:
     # What the code writes is thrown away. A script gets such a working directory with its own process.
-    scratch = "" if ScriptCommand.of(request.reference) else os.path.dirname(request.answer)
+    scratch = "" if is_script(request.reference) else os.path.dirname(request.answer)
     with prepared(UserProcess(StartedBy.SERVER, (scratch, request.workdir))):
-        app = load(request.reference, [request.code])
+        code = load_code(request.reference, [request.code])
     context = Context(config=request.config, seed=request.seed)
-    if isinstance(app, ScriptClient):
-        app.use_model(context, partial(formats.export_script_model, request))
-    else:
-        formats.export_client_model(request, app, context)
+
+    def export_script(script: Script) -> None:
+        run_on_sample(script, context, ScriptTask("initial", use_model=partial(formats.export_script_model, request)))
+
+    code.apply(to_client=lambda app: formats.export_client_model(request, app, context), to_script=export_script)
 
 
 if __name__ == "__main__":

@@ -4,7 +4,7 @@ import json
 from dataclasses import replace
 from typing import NamedTuple
 
-from umbel.client.evaluation_checks import TO_EVALUATE
+from umbel.client.roles import TO_EVALUATE
 from umbel.errors import CliError
 from umbel.images.builder import Builder, CodeFailed, last_line
 from umbel.images.packages import needed_extras

@@ -16,10 +16,9 @@ from pathlib import Path
 
 from umbel.client import loader
 from umbel.client.environment import gpus, variables, workdir
-from umbel.client.scripts.client import ScriptClient
+from umbel.client.roles import JobCode
 from umbel.client.scripts.process import LOG
 from umbel.common.contracts import exit_codes, job_code, table_environment, trial_messages
-from umbel.common.contracts.script_command import ScriptCommand
 from umbel.common.contracts.trial_messages import TrialFacts, TrialRequest
 from umbel.common.processes import lifeline
 from umbel.errors import CliError, UmbelError
@@ -29,7 +28,6 @@ from umbel.provenance.data_digest import DataDigest, digest_dataset, start_diges
 from umbel.runner.alone.model import write_alone_model
 from umbel.runner.alone.training import AloneTraining, Evaluation, FailedWhenStopped, leave_others_out, say, train_alone
 from umbel.runner.preparation import prepared
-from umbel.sdk.api import Client
 from umbel.simulation.settings import SimulationPlan, prepare
 from umbel.tensors.placeholder import is_placeholder
 
@@ -79,7 +77,7 @@ def run_trial(request: TrialRequest) -> list[Evaluation]:
     plan = plan_alone(request, table_environment.decode(os.environ))
     spec = plan.job.spec
     folder = job_code.job_folder(spec.app.reference, request.paths)
-    if folder and ScriptCommand.of(spec.app.reference) and Path.cwd() == state.resolve():
+    if folder and loader.is_script(spec.app.reference) and Path.cwd() == state.resolve():
         os.environ.setdefault(workdir.SOURCE, str(folder))  # as for a client without a container
     sys.path[:0] = request.paths
     script_log = state / "silos" / request.silo / "state" / LOG
@@ -88,23 +86,23 @@ def run_trial(request: TrialRequest) -> list[Evaluation]:
         if spec.prepare is not None and not spec.prepare.from_model:
             say("spec.prepare: this silo prepares from its own rows; in the job, the rows of all silos count")
         plan = prepared(plan, state, str(folder or state), say, alone=True)
-        app = loader.load(spec.app.reference, request.paths)
-        if not isinstance(app, ScriptClient):
+        code = loader.load_code(spec.app.reference, request.paths)
+        if code.client:  # a script's own process checks them
             gpus.check(state)
         if at_start is not None and request.needs_digest and (why := at_start.result().none_because):
             raise CliError(f"--share: {why}, so no data digest could show that a job has these rows; remove the option")
-        training = train_alone(app, plan, state) if request.train else _try_first_round(app, plan, state)
+        training = train_alone(code, plan, state) if request.train else _try_first_round(code, plan, state)
     if at_start is not None and not is_placeholder(tensor.name for tensor in training.baseline.layout.tensors):
         say(trial_messages.FACTS + _save_results(request, training, at_start.result()).text)
     return training.evaluations
 
 
-def _try_first_round(app: Client, plan: SimulationPlan, state: Path) -> AloneTraining:
+def _try_first_round(code: JobCode, plan: SimulationPlan, state: Path) -> AloneTraining:
     try:
-        return train_alone(app, plan, state, brief=True, last_round=1)
+        return train_alone(code, plan, state, brief=True, last_round=1)
     except FailedWhenStopped:  # some code fails only because it is stopped early, as on an epoch without batches
         say("training the first round again, without an early stop")
-        return train_alone(app, plan, state, last_round=1)
+        return train_alone(code, plan, state, last_round=1)
 
 
 def _save_results(request: TrialRequest, training: AloneTraining, digest: DataDigest) -> TrialFacts:

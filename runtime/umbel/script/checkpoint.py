@@ -164,7 +164,7 @@ class KeptObjects:
             "pickles": pickles,
             "undecided": undecided,
             "by_rank": generators,
-            "has_secret": bool(client.task.secret),
+            "has_secret": bool(client.task.job.secret),
             "model_digests": self.model_digests,
             "digests_before_cast": self.digests_before_cast,
             "validations": self._validations,
@@ -222,7 +222,7 @@ class KeptObjects:
         by_rank = saved.get("by_rank") or [saved["generators"]]  # 0.4.0 has those of rank 0
         restore_default_generators(by_rank[client.rank % len(by_rank)])  # the silo may have got more ranks
         if not saved.get("has_secret"):  # this job may continue one that had a public seed
-            mix_secret(client.task.secret)
+            mix_secret(client.task.job.secret)
 
     def _split_added(self, saved: Any) -> tuple[KeptObjects, list[Any]]:
         """Returns the objects that ``keep`` had at the checkpoint, and those that a corrected script has added."""

@@ -107,7 +107,7 @@ class EndingRun(ScriptRun):
         if not has_left_loop or self.is_test_silo or isinstance(error, Unsupported):
             return
         final = self._classify_weights()
-        if final is FinalWeights.RESTORED or self._client.task.has_masks:  # other weights may be unfinished
+        if final is FinalWeights.RESTORED or self._client.task.job.has_masks:  # other weights may be unfinished
             with contextlib.suppress(Unsupported):  # the script's own error is reported
                 self._close_if_due(final, reports=False)
 
@@ -150,12 +150,12 @@ class EndingRun(ScriptRun):
         if not (self.has_trained or self._checked_at_break):
             self._end_training()
         has_open_work = final is FinalWeights.OTHER and self._round is not None and self._round.work is Work.COUNTS
-        sends_any = task.has_masks or bool(self.closes_by)
+        sends_any = task.job.has_masks or bool(self.closes_by)
         is_due = sends_any if final is FinalWeights.OTHER else reports or final is FinalWeights.RESTORED
         if has_open_work or self._closed_before_restart or (is_due and task.plain_mean):
             self._closes_unasked = True
             self._run_closing_round({})
-        elif final is FinalWeights.RESTORED and not task.keeps_best:
+        elif final is FinalWeights.RESTORED and not task.job.keeps_best:
             raise WrongResult(failure_codes.BEST_WEIGHTS_DROPPED)
         elif final is FinalWeights.OTHER:
             self._has_unsent_work = True
@@ -251,7 +251,7 @@ class EndingRun(ScriptRun):
         task = self._client.task
         if not task.closing_round:
             return validated
-        declared = {name: value for name, value in validated.metrics.items() if name in task.metrics}
+        declared = {name: value for name, value in validated.metrics.items() if name in task.job.metrics}
         return Validated(validated.examples, ScriptMetrics(declared))
 
     def _send_final_metrics(self, validated: Validated) -> tuple[set[str], str]:
@@ -279,7 +279,7 @@ class EndingRun(ScriptRun):
             return set(), "changed after closing"
         if self._closed_unchanged or not names:
             return self._send_new_names(validated), "same closing"
-        metrics = self._reported.resolve_names(validated.metrics, self._client.task.metrics)
+        metrics = self._reported.resolve_names(validated.metrics, self._client.task.job.metrics)
         self.send_validation(Validated(validated.examples, metrics))
         return names, "withheld"
 
@@ -291,7 +291,7 @@ class EndingRun(ScriptRun):
         """
         metrics = ScriptMetrics()
         if self._reported.has_new_name(validated.metrics):
-            metrics = self._reported.resolve_names(validated.metrics, self._client.task.metrics)
+            metrics = self._reported.resolve_names(validated.metrics, self._client.task.job.metrics)
         for name in self._reported.published:
             metrics.pop(name, None)
         if metrics:

@@ -38,6 +38,27 @@ class Checkpoint(NamedTuple):
 
 
 @dataclass(frozen=True)
+class JobConstants:
+    """What is the same in all tasks of a job. A script may start before its silo has joined, so each task has them.
+
+    Attributes:
+        metrics: The names that the job has declared.
+        local_parameters: spec.model.localParameters.
+        starts_from_file: The initial model is a checkpoint, and not from a run of the script on the sample.
+        has_masks: The job has secure aggregation.
+        keeps_best: The job has spec.model.keep.
+        secret: What the script mixes into the default generators when it enters its loop; 0 for nothing.
+    """
+
+    metrics: Collection[str] = ()
+    local_parameters: Sequence[str] = ()
+    starts_from_file: bool = False
+    has_masks: bool = False
+    keeps_best: bool = False
+    secret: int = field(default=0, repr=False)
+
+
+@dataclass(frozen=True)
 class ScriptTask:
     """What the client wants next.
 
@@ -47,7 +68,6 @@ class ScriptTask:
         use_model: An ``initial`` task may have this called with the script's `Weights`, which are then not sent.
         digest: That of the task's model.
         saved: What the script has saved with the last committed round. Only its first task has it.
-        metrics: The names that the job has declared.
         published: The last published value of each metric.
         closing_round: The job's closing round once it is committed; otherwise 0.
         share: The part of its steps for which a simulated silo has time.
@@ -58,22 +78,17 @@ class ScriptTask:
         needs_steps: It cannot use an update for which the optimizer has made no step.
         plain_mean: The next model is the mean of the weights that the silos send, as a closing round needs.
         may_close: A ``finish`` task takes a closing update.
-        has_masks: The job has secure aggregation.
-        keeps_best: The job has spec.model.keep.
         wants_top: The client has a use for `TopReached`.
-        local_parameters: spec.model.localParameters.
-        starts_from_file: The initial model is a checkpoint, and not from a run of the script on the sample.
-        secret: What the script mixes into the default generators when it enters its loop; 0 for nothing.
     """
 
     kind: Literal["initial", "train", "evaluate", "finish"]
+    job: JobConstants = field(default_factory=JobConstants)
     round: int = 0
     rounds: int = 0
     names: Collection[str] = ()
     use_model: Callable[[Any], None] | None = None
     digest: bytes = b""
     saved: Checkpoint | None = None
-    metrics: Collection[str] = ()
     published: Mapping[str, float] = field(default_factory=dict)
     closing_round: int = 0
     share: float = 1.0
@@ -85,12 +100,7 @@ class ScriptTask:
     needs_steps: bool = False
     plain_mean: bool = False
     may_close: bool = False
-    has_masks: bool = False
-    keeps_best: bool = False
     wants_top: bool = False
-    local_parameters: Sequence[str] = ()
-    starts_from_file: bool = False
-    secret: int = field(default=0, repr=False)
 
 
 class RankPlace(NamedTuple):

@@ -35,12 +35,12 @@ class ScriptModel:
         """Writes the task's model into the weights."""
         task = self._client.task
         arrays: Named = self._client.fetch(MODEL)
-        if task.kind == "train" and task.round == 1 and not (self.was_loaded() or task.starts_from_file):
-            self.weights.set(self.replaced.compare(arrays, task.local_parameters))
+        if task.kind == "train" and task.round == 1 and not (self.was_loaded() or task.job.starts_from_file):
+            self.weights.set(self.replaced.compare(arrays, task.job.local_parameters))
             self.replaced.note_loaded()
         else:
             self.weights.set(arrays)
-        if task.starts_from_file and not self.was_loaded():
+        if task.job.starts_from_file and not self.was_loaded():
             for remark in self.weights.compare_own_values():
                 self._client.send(remark)
         self._task_digest = self._client.task.digest

@@ -103,7 +103,7 @@ class RankLink(ClientLink):
             self._group = dist.new_group(backend="gloo")
             values = [answer.examples]
         elif isinstance(answer, Validated):
-            values = [answer.examples, *(float(answer.metrics.get(name, 0)) for name in self.task.metrics)]
+            values = [answer.examples, *(float(answer.metrics.get(name, 0)) for name in self.task.job.metrics)]
         rows = self._all_gather(CALL_BY_ANSWER[type(answer)], values)
         if not torch.allclose(rows, rows[0], rtol=TOLERANCE, atol=1e-6, equal_nan=True):
             function = "report"
@@ -130,7 +130,7 @@ class RankLink(ClientLink):
         """Returns a row of ``values`` for each rank. Raises ScriptError if another rank is in another call."""
         # Every call sends a row of the same length, so that different calls still match as collectives. It has the
         # call's index, and room for a number of examples and all metrics.
-        local_row = torch.zeros(2 + len(self.task.metrics), dtype=torch.float64, device="cpu")
+        local_row = torch.zeros(2 + len(self.task.job.metrics), dtype=torch.float64, device="cpu")
         local_row[: 1 + len(values)] = local_row.new_tensor([CALLS.index(call), *values])
         rows = [local_row.clone() for _ in range(self.ranks)]
         if dist.is_initialized():  # a script may destroy its groups before a closing round

@@ -209,8 +209,8 @@ class ScriptRun(ABC):
         # The job's initial model comes from a run of the script too, which is asked for its weights here.
         while client.task.kind == "initial":
             client.answer(Nothing(), weights.get(client.task.names or description.shapes))
-        weights.keep_own_values(client.task.local_parameters)
-        mix_secret(client.task.secret)
+        weights.keep_own_values(client.task.job.local_parameters)
+        mix_secret(client.task.job.secret)
         if client.task.kind != "finish" and 0 < client.task.rounds < (self.planned_rounds or 0):
             client.remark("low cap", LOW_CAP.format(self.planned_rounds, client.task.rounds))
 
@@ -442,7 +442,7 @@ class ScriptRun(ABC):
         task = self._client.task
         if task.kind != "evaluate":
             return
-        is_complete = isinstance(answer, Validated) and answer.metrics.keys() >= set(task.metrics)
+        is_complete = isinstance(answer, Validated) and answer.metrics.keys() >= set(task.job.metrics)
         if self._closing_answer is not None:
             answer = answer if isinstance(answer, Validated) else self._closing_answer
             self._closing_answer = None
@@ -476,7 +476,7 @@ class ScriptRun(ABC):
     def _check_metrics(self, function: str, metrics: Mapping[str, Any]) -> dict[str, float]:
         """Returns the metrics as floats. Raises ScriptError for one that the job has not declared."""
         for name in metrics:
-            if name not in self._client.task.metrics:
+            if name not in self._client.task.job.metrics:
                 raise ScriptError(
                     f"`{function}` was passed {name}, which the job does not declare; add it to spec.metrics"
                 )

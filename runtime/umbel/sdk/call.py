@@ -71,6 +71,7 @@ class Call:
     job: ScriptJob | None = None  # None until the silo has joined
     published: Mapping[str, float] = field(default_factory=dict)  # the last pooled value of each metric
     closing_round: int = 0  # 0 until the scripts' closing round is committed
+    keeps_best: bool = False  # the job has spec.model.keep
 
     # What `umbel.sdk.context.seed_loader` has seen in this call.
     seeded_transforms: dict[int, object] = field(default_factory=dict, init=False)  # by id

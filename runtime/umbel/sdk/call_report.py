@@ -15,6 +15,7 @@ class CallReport:
     optimizers_idle: bool = False  # an adapter has watched the optimizers, and none has made a step
     resumed: bool = False  # the job's script has resumed from a checkpoint
     closing: ClosingUpdate | None = None  # the job's script has sent its weights after its loop
+    lost_rounds: int = 0  # see `umbel.rounds.events.UpdateArrived`
 
     def add(self, *remarks: Remark) -> None:
         self.remarks += remarks

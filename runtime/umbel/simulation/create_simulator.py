@@ -1,6 +1,6 @@
 """Creates the simulator of a job, with the initial model that a server would use."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from pathlib import Path
 
@@ -9,7 +9,7 @@ from umbel.aggregation.single_updates import SingleUpdateStrategy
 from umbel.algorithms import with_forces
 from umbel.algorithms.algorithm import Algorithm
 from umbel.client import initial
-from umbel.client.scripts.client import ScriptClient
+from umbel.client.roles import JobCode, ModelMaker, ModelRequest
 from umbel.core import example_dp
 from umbel.core.global_model import GlobalModel
 from umbel.core.silo_state import State
@@ -39,7 +39,13 @@ NOT_PRIVATE = "NOT PRIVATE: a simulation draws its noise from the job's seed; on
 
 
 def create_simulator(
-    app: Client, plan: SimulationPlan, folder: Path, complain: Callable[[str], None], machines: Machines = ALONE
+    code: JobCode,
+    plan: SimulationPlan,
+    folder: Path,
+    complain: Callable[[str], None],
+    machines: Machines = ALONE,
+    *,
+    stored: Collection[str] = (),
 ) -> Simulator | Baseline:
     """Makes the simulator or the baseline for a plan. Raises ClientError, InitialModelError, ModelUriError or
     LayoutError.
@@ -48,20 +54,20 @@ def create_simulator(
         folder: The folder for what the clients keep on disk.
         complain: A function that gets the text of each fault in a client's code.
         machines: Where the clients train.
+        stored: See `ModelRequest`.
     """
     allocator.keep_freed_for_training()
     spec = plan.job.spec
     if spec.app.script:
         scripted_silos.refuse_settings(plan, spread=machines.workers > 1 or bool(machines.dask))
-    if isinstance(app, ScriptClient) and not plan.baseline:
-        initial.expect_noise(app, initial_model.training_of(plan.job))
+    maker = code.make_model_maker(ModelRequest({} if plan.baseline else initial_model.training_of(plan.job), stored))
     local = spec.model.local_parameters
     if spec.model.initial.from_ == "Checkpoint":
-        loaded_model, own = _from_checkpoint(app, plan, complain)
-        _check_job(app, plan, loaded_model, made=bool(own))
+        loaded_model, own = _from_checkpoint(maker, plan, complain)
+        _check_job(maker, plan, loaded_model, made=bool(own))
     else:
-        client_model = _call_initial(app, plan)
-        _check_job(app, plan, file=None, made=True)
+        client_model = _call_initial(maker, plan)
+        _check_job(maker, plan, file=None, made=True)
         loaded_model = initial_model.LoadedModel(
             client_model.arrays, client_model.buffers, client_model.frozen, settings=client_model.settings
         )
@@ -70,11 +76,10 @@ def create_simulator(
     shared = {name: array for name, array in loaded_model.arrays.items() if not matches(name, local)}
     if not shared:
         raise ClientError("spec.model.localParameters matches every tensor; at least one tensor must be shared")
-    own_private = _make_own_private(app, plan) if private else {}
+    own_private = _make_own_private(code.client, plan) if private and code.client else {}
     layout = loaded_model.layout(sorted(shared))  # in a server's order
     model = _pack_arrays(layout, shared)
-    if isinstance(app, ScriptClient):
-        plan = replace(plan, script_rounds=app.sample_rounds or 0)
+    plan = replace(plan, script_rounds=maker.rounds, script_imports=maker.imported_elsewhere)
     if plan.silos or plan.settings.client_state.folders:
         plan = replace(plan, folder=folder / "silos")
 
@@ -92,7 +97,7 @@ def create_simulator(
     job = replace(job, metric_rules=MetricRules.of(plan.job))
 
     def clients(job: JoinedJob) -> Clients:
-        return _after_dry_run(machines.clients(app, plan, job, folder), model, own_private.get(plan.name(0), private))
+        return _after_dry_run(machines.clients(code, plan, job, folder), model, own_private.get(plan.name(0), private))
 
     if plan.baseline == "central":
         return CentralBaseline(plan, clients(job), model, complain)
@@ -104,8 +109,8 @@ def create_simulator(
     server = aggregation_of(plan.job).model(layout, model, simulated=True)
     store = ClientStore(plan, private, folder, own_private)
     job = _with_server_settings(job, plan, server)
-    if job.noise is not None and not isinstance(app, ScriptClient):  # a script checks itself when it starts
-        _check_dp_sgd(app, plan, job)
+    if job.noise is not None and code.client:  # a script checks itself when it starts
+        _check_dp_sgd(code.client, plan, job)
     if server.noise is not None:
         complain(NOT_PRIVATE)
     return Simulator(
@@ -113,7 +118,7 @@ def create_simulator(
     )
 
 
-def _check_job(app: Client, plan: SimulationPlan, file: initial_model.LoadedModel | None, made: bool) -> None:
+def _check_job(maker: ModelMaker, plan: SimulationPlan, file: initial_model.LoadedModel | None, made: bool) -> None:
     """Checks that the client can train in this job.
 
     Args:
@@ -124,15 +129,15 @@ def _check_job(app: Client, plan: SimulationPlan, file: initial_model.LoadedMode
     """
     spec = plan.job.spec
     if plan.baseline:
-        if made and spec.evaluation.initial and spec.rounds.total and isinstance(app, ScriptClient):
+        if made and spec.evaluation.initial and spec.rounds.total:
             try:
-                app.check_initial_evaluation()
+                maker.check_initial_evaluation()
             except Unsupported as error:
                 raise ClientError(str(error)) from error
         return
     training = initial_model.training_of(plan.job, file)
     try:
-        initial.check_job(app, training, spec.seed, spec.settings().common, spec.model.local_parameters, made=made)
+        initial.check_job(maker, training, spec.seed, spec.settings().common, spec.model.local_parameters, made=made)
     except initial.JobRefused as error:
         raise ClientError(str(error) if names_field(str(error)) else f"spec.app.client: {error}") from error
     except (Exception, SystemExit) as error:
@@ -198,14 +203,14 @@ def _after_dry_run(clients: OneByOne | RemoteClients, model: Bytes, private: Sta
 
 
 def _from_checkpoint(
-    app: Client, plan: SimulationPlan, complain: Callable[[str], None]
+    maker: ModelMaker, plan: SimulationPlan, complain: Callable[[str], None]
 ) -> tuple[initial_model.LoadedModel, dict[str, Array]]:
     """Returns the file's model as a server reads it, and the app's own arrays if they are needed."""
     model = plan.job.spec.model
     with initial_model.opened(str(model.initial.uri)) as found:
         initial_model.check_names(found, plan.job)
         try:
-            client_model = _call_initial(app, plan)
+            client_model = _call_initial(maker, plan)
         except ClientError as error:
             if model.local_parameters or found.frozen:
                 raise
@@ -218,7 +223,7 @@ def _from_checkpoint(
         if fault:  # a real silo checks this
             raise ClientError(f"spec.model.initial: {fault}")
         try:
-            converted, expected = initial.converted(app, () if found.marked else found.files)
+            converted, expected = initial.converted(maker, () if found.marked else found.files)
         except initial.JobRefused as error:
             raise ClientError(str(error)) from None
     of_app = initial_model.LoadedModel(
@@ -254,7 +259,7 @@ def _make_own_private(app: Client, plan: SimulationPlan) -> dict[str, State]:
     return states
 
 
-def _call_initial(app: Client, plan: SimulationPlan, silo: str = "") -> initial.InitialModel:
+def _call_initial(app: initial.MakesModel, plan: SimulationPlan, silo: str = "") -> initial.InitialModel:
     """Calls the client's `initial`, with the common config or with that of a ``silo``. Raises ClientError."""
     spec = plan.job.spec
     config = plan.config.of(silo) if silo else spec.settings().common

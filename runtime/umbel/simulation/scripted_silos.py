@@ -11,7 +11,9 @@ from dataclasses import replace
 from pathlib import Path
 
 from umbel.client.environment.user_process import StartedBy
-from umbel.client.scripts.client import ScriptClient
+from umbel.client.roles import Script
+from umbel.client.scripts.client import ScriptClient, ScriptSettings
+from umbel.client.scripts.stores import PackedCheckpoints
 from umbel.common.contracts import job_states
 from umbel.core.caller import describe_remark
 from umbel.core.example_dp import make_dp_sgd_settings
@@ -30,20 +32,40 @@ from umbel.simulation.simulator import Simulator
 class ScriptedSilos(OneByOne):
     """The silos of the manifest, each with its running script. Their output goes to their state directories."""
 
-    def __init__(self, app: ScriptClient, plan: SimulationPlan, job: JoinedJob) -> None:
-        app.started_by = StartedBy.SIMULATION
-        app.simulated_silos = [silo.name for silo in plan.job.spec.silos]
-        app.keeps_best = plan.job.spec.model.keep is not None
-        app.dp_sgd = make_dp_sgd_settings(job.noise, job.ranges) if job.noise else None
+    def __init__(self, script: Script, plan: SimulationPlan, job: JoinedJob, *, restarts: bool = False) -> None:
+        self._script = script
+        dp_sgd = make_dp_sgd_settings(job.noise, job.ranges) if job.noise else None
+        self._settings = ScriptSettings(StartedBy.SIMULATION, dp_sgd=dp_sgd, restarts=restarts)
+        self._scripts: dict[str, ScriptClient] = {}  # by silo
+        self.keeps_best = plan.job.spec.model.keep is not None
         has_masks = plan.job.spec.privacy.secure_aggregation is not None and not plan.baseline
-        super().__init__(app, plan, replace(job, has_masks=has_masks))
+        unused = ScriptClient(script, self._settings, PackedCheckpoints(Path(), ""))  # `_app` makes no copies of it
+        super().__init__(unused, plan, replace(job, has_masks=has_masks))
         self._own: dict[str, Mapping[str, float]] = {}  # the last value of each metric, by silo
         self._test_folder: Path | None = None  # see `as_test_silos`
+
+    def _app(self, silo: str) -> ScriptClient:
+        if silo not in self._scripts:
+            names = [listed.name for listed in self.plan.job.spec.silos]  # they take the machine's GPUs in this order
+            settings = replace(
+                self._settings,
+                first_gpu=names.index(silo) if silo in names else 0,
+                only_tests=self._test_folder is not None,
+            )
+            store = PackedCheckpoints(self.context(silo).state_dir or Path(), silo)
+            self._scripts[silo] = ScriptClient(self._script, settings, store)
+        return self._scripts[silo]
+
+    def client(self, silo: str) -> ScriptClient:
+        if silo not in self._scripts:
+            self._app(silo).num_examples(self._make_counting_context(silo))
+        return self._app(silo)
 
     @contextlib.contextmanager
     def as_test_silos(self) -> Iterator[None]:
         """After the training, starts the scripts anew to validate any model. They do not overwrite their own files."""
         self.close()
+        self._scripts = {}
         with tempfile.TemporaryDirectory(prefix="umbel-sites-") as folder, contextlib.closing(self):
             self._test_folder = Path(folder)
             yield
@@ -51,8 +73,6 @@ class ScriptedSilos(OneByOne):
     def _test(self, work: TaskBatch) -> list[Measurement | FailedCall]:
         (silo,) = work.silos
         app = self._app(silo)
-        assert isinstance(app, ScriptClient)
-        app.only_tests = True
         answers = super().measure(work)
         if answers == [SCRIPT_ENDED]:  # its early stopping has counted the models before this one
             app.close()
@@ -88,7 +108,7 @@ class ScriptedSilos(OneByOne):
         return super().context(silo, call, **fields)
 
     def finish(self, newest_for: Callable[[str], TaskBatch], complain: Callable[[str], None]) -> None:
-        for silo, app in self._copies.items():
+        for silo, app in self._scripts.items():
             work = self._participant.personalize(newest_for(silo))
             try:
                 counter = StepCounter()
@@ -101,8 +121,7 @@ class ScriptedSilos(OneByOne):
                 complain(describe_fault(silo, describe_remark(remark)))
 
     def close(self) -> None:
-        for app in self._copies.values():
-            assert isinstance(app, ScriptClient)
+        for app in self._scripts.values():
             app.close()
 
 

@@ -61,6 +61,7 @@ class SimulationPlan:
         seeks_best_round: Whether a baseline's clients also measure the rounds that the job does not evaluate.
         given_data: The datasets whose paths come from an option, and not from simulation.yaml.
         script_rounds: The rounds of the script's loop on the sample, or 0 if they are unknown.
+        script_imports: The files of the modules that the script has imported on the sample.
         trials: Each silo's metrics of its training alone, for spec.results.compareWith.
     """
 
@@ -79,6 +80,7 @@ class SimulationPlan:
     seeks_best_round: bool = False
     given_data: tuple[str, ...] = ()
     script_rounds: int = 0
+    script_imports: Sequence[str] = ()
     trials: Mapping[str, TrialMetrics] = dataclasses.field(default_factory=dict)
 
     @cached_property

@@ -10,6 +10,7 @@ from umbel.client.channel.memory import Buffers
 from umbel.client.channel.requests import DeclinedReply, TaskRequest, TrainingReply
 from umbel.client.checked_client import CheckedClient, SiloInfo
 from umbel.client.reporting import notices
+from umbel.client.roles import SiloCode
 from umbel.common.contracts.failure_codes import FailureCode
 from umbel.core.task_batch import JoinedJob
 from umbel.sdk.context import Dataset, call_of
@@ -45,7 +46,7 @@ def test_only_a_check_of_data_spares_a_private_silo(tmp_path: Path, has_noise: b
     job = JoinedJob("uid", 0, {}, layout, metric_rules=MetricRules(has_noise=has_noise))
     app = Remarking(Remark("key", "the detail", CODE, of_data=of_data))
     client = CheckedClient(
-        app, SiloInfo("a", Dataset("a"), tmp_path), job, Buffers(layout.empty(), layout.empty()), None
+        SiloCode(app), SiloInfo("a", Dataset("a"), tmp_path), job, Buffers(layout.empty(), layout.empty()), None
     )
     assert isinstance(client.perform(TaskRequest(train=True, round=1), {}), expected)
     assert [notice.text for notice in notices.read(tmp_path)[0]] == ["the cause (the detail); the remedy"]

@@ -9,6 +9,7 @@ from umbel import Client, Proximal, Update
 from umbel.client.channel.memory import Buffers
 from umbel.client.channel.requests import TaskRequest, TrainingReply
 from umbel.client.checked_client import CheckedClient, SiloInfo
+from umbel.client.roles import SiloCode
 from umbel.client.storage.client_files import ClientFiles
 from umbel.core.task_batch import JoinedJob
 from umbel.sdk.context import Dataset
@@ -34,7 +35,7 @@ def test_a_lost_control_variate_fails_the_job(tmp_path: Path, strategy: dict, re
     broadcast, reply = np.zeros(job.query.broadcast.nbytes, np.uint8), np.zeros(job.reply_bytes, np.uint8)
     buffers = Buffers(broadcast, job.model.empty(), reply if job.replies else None)
     client = CheckedClient(
-        Descending(), SiloInfo("a", Dataset("a"), tmp_path), job, buffers, ClientFiles(tmp_path, "uid")
+        SiloCode(Descending()), SiloInfo("a", Dataset("a"), tmp_path), job, buffers, ClientFiles(tmp_path, "uid")
     )
     # The server's receipt says that it has committed a state, but the silo's folder is empty.
     result = client.perform(TaskRequest(train=True, round=2, receipt=receipt, committed_round=1), {})

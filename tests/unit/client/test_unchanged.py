@@ -10,6 +10,7 @@ from umbel.client.channel.memory import Buffers
 from umbel.client.channel.requests import TaskRequest, TrainingReply
 from umbel.client.checked_client import CheckedClient, SiloInfo
 from umbel.client.reporting import notices
+from umbel.client.roles import SiloCode
 from umbel.client.storage.client_files import ClientFiles
 from umbel.core.task_batch import JoinedJob
 from umbel.sdk.context import Dataset
@@ -41,7 +42,7 @@ def test_a_model_that_came_back_unchanged_is_told_once(tmp_path: Path, changed: 
     copy = Buffers(shared.empty(), shared.empty())
     job = JoinedJob("uid", 0, {}, shared, ("head.*",))
     client = CheckedClient(
-        Changing(changed), SiloInfo("a", Dataset("a"), tmp_path), job, copy, ClientFiles(tmp_path, "uid")
+        SiloCode(Changing(changed)), SiloInfo("a", Dataset("a"), tmp_path), job, copy, ClientFiles(tmp_path, "uid")
     )
     for round_ in (1, 2):
         task = TaskRequest(train=True, round=round_)

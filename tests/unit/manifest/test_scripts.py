@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from unit.manifest.manifests import dumped, refusal, resolved
 
-from umbel.client.loader import LoadError, load
+from umbel.client.loader import LoadError, load, load_code
 from umbel.common.contracts.script_command import ARGUMENT, ScriptCommand, as_it_runs
 from umbel.job import parse
 
@@ -34,7 +34,7 @@ def test_what_an_earlier_agent_would_start_runs_nothing() -> None:
 
 def test_a_script_is_not_looked_for_in_pythons_own_library() -> None:
     with pytest.raises(LoadError, match=r"spec\.app\.script: file timeit\.py not found"):
-        load("timeit.py")
+        load_code("timeit.py")
 
 
 @pytest.mark.parametrize(

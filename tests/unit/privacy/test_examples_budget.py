@@ -12,6 +12,7 @@ from umbel.client.channel.requests import TaskRequest
 from umbel.client.checked_client import CheckedClient, SiloInfo
 from umbel.client.privacy.protection import Protection
 from umbel.client.protocol.running_task import RunningTask
+from umbel.client.roles import SiloCode
 from umbel.core import example_dp
 from umbel.core.task_batch import JoinedJob
 from umbel.job import parse, resolve
@@ -104,7 +105,7 @@ def test_a_training_sends_no_number_even_if_the_server_asks_and_nothing_without_
     layout, app = Layout.of({"w": np.zeros(1)}), Claiming()
     job = JoinedJob("", 0, {}, layout, noise=Noise(NoiseTerms("Example", 1.0, 1e-5, 1.0, 1, 0)))
     client = CheckedClient(
-        app, SiloInfo("a", Dataset("d"), tmp_path), job, Buffers(layout.empty(), layout.empty()), None
+        SiloCode(app), SiloInfo("a", Dataset("d"), tmp_path), job, Buffers(layout.empty(), layout.empty()), None
     )
     task = TaskRequest(train=True, round=1, training_loss=True)
     assert client.perform(task, {}).scalars == {}

@@ -1,6 +1,5 @@
-"""Runs spec.app.script in a separate process, and wraps it as a client.
+"""Runs spec.app.script in a separate process, in each of the roles of `umbel.client.roles`.
 
-Start with `client`.
-
-A silo, a simulation and the server all do this in the same way. Scripts share no modules, random generators or files.
+Start with `code`. `sample` runs the script for the initial model, and `client` trains it in a real or a simulated silo.
+Scripts share no modules, random generators or files.
 """

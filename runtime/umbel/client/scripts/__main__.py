@@ -21,7 +21,8 @@ from umbel import script
 from umbel.client.environment import breakpoints, job_modules, shared_imports
 from umbel.client.environment.gpu_sharing import release_cache
 from umbel.client.environment.user_process import StartedBy, prepared
-from umbel.client.scripts.start import ScriptStart, SharedModel
+from umbel.client.roles import SharedModel
+from umbel.client.scripts.start import ScriptStart
 from umbel.common.contracts.failure_codes import CLOSED_AFTER_ERROR
 from umbel.common.contracts.failure_report import CODE, Failure, add_remedy
 from umbel.common.processes import forks, lifeline, scheduler

@@ -14,14 +14,13 @@ from umbel.client import initial
 from umbel.client.checked_client import AppError
 from umbel.common.contracts.failure_report import MODEL
 from umbel.core.task_batch import JoinedJob
-from umbel.sdk.api import Client
 
 log = logging.getLogger("umbel.client")
 
 Shapes = Mapping[str, tuple[int, ...]]
 
 
-def check_tensors(app: Client, job: JoinedJob, stored_model: Path) -> None:
+def check_tensors(app: initial.MakesModel, job: JoinedJob, stored_model: Path) -> None:
     """Checks the job's tensors against those of the client's `initial`, or else against the device's stored model.
 
     A device that has neither accepts any tensors.
@@ -46,7 +45,7 @@ def check_tensors(app: Client, job: JoinedJob, stored_model: Path) -> None:
         raise AppError(f"the job's model has different tensors than this device: {fault}", MODEL)
 
 
-def _make_shapes(app: Client, job: JoinedJob) -> Shapes | None:
+def _make_shapes(app: initial.MakesModel, job: JoinedJob) -> Shapes | None:
     try:
         made = initial.make(app, job.seed, job.config, job.local_parameters, values=False)
     except Exception as error:  # `initial` is optional, and may need files that only the server has

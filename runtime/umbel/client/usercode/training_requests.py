@@ -11,17 +11,16 @@ from umbel.client.channel.control import Control
 from umbel.client.channel.memory import Shared
 from umbel.client.channel.requests import ClientSetup, Message, TaskRequest
 from umbel.client.checked_client import AppError, CheckedClient, SiloInfo
+from umbel.client.client_code import ClientCode
 from umbel.client.environment.user_process import UserProcess, prepared
-from umbel.client.loader import load
+from umbel.client.loader import is_script, load_code
 from umbel.client.ranks.place import Place
 from umbel.client.ranks.points import Points
-from umbel.client.scripts.client import ScriptClient
-from umbel.client.scripts.start import SharedModel
+from umbel.client.roles import JobCode, ModelRequest, SharedModel, SiloSetup
 from umbel.client.storage.client_files import ClientFiles
 from umbel.client.usercode.led_rank import LedRank
 from umbel.client.usercode.tensor_check import check_tensors
 from umbel.common.contracts.failure_report import POLICY
-from umbel.common.contracts.script_command import ScriptCommand
 from umbel.common.processes.child import ChildMessage
 from umbel.core.example_dp import make_dp_sgd_settings
 from umbel.core.silo_state import RESIDUAL, State, from_bytes, to_bytes, with_part
@@ -45,50 +44,54 @@ class TrainingRequests:
         self._place = Place(*setup.place)
         self._shared = shared
         self._control = Control(shared.control)
-        self._app = app
+        self._code: JobCode | None = None if app is None else ClientCode(app)
+        self._gpu_ranks = 1 if self._place.node else self._place.size  # Slurm may hide the other ranks' GPUs
         self._client: CheckedClient | None = None
         self._led: LedRank | None = None
 
     def begin(self, _: ChildMessage) -> bool:
         """Imports the user's client. Returns whether its first rank leads the others by itself."""
-        if self._app is None:
-            trains_here = not ScriptCommand.of(self._setup.client)  # a script gets a process of its own
-            with prepared(replace(self._process, state=self._info.state if trains_here else None)):
-                self._app = load(self._setup.client, self._setup.paths)
-        gpu_ranks = 1 if self._place.node else self._place.size  # Slurm may hide the other ranks' GPUs
-        if isinstance(self._app, ScriptClient):
-            self._app.gpu_ranks = gpu_ranks
-        if not isinstance(self._app, LedClient):
+        if self._code is None:
+            with prepared(replace(self._process, state=None if is_script(self._setup.client) else self._info.state)):
+                self._code = load_code(self._setup.client, self._setup.paths)
+        if not isinstance(self._code.client, LedClient):
             return False
         try:
-            replace(self._process, gpu_ranks=gpu_ranks).check_gpus()
+            replace(self._process, gpu_ranks=self._gpu_ranks).check_gpus()
         except Unsuitable as error:
             raise AppError(str(error)) from None
         return True
 
     def join(self, request: ChildMessage) -> int:
         """Returns the receipt of the silo's last update."""
-        assert self._app is not None, "set by begin"
+        assert self._code is not None, "set by begin"
         job = JoinedJob.from_message(request.fields["job"])
         if ":" in job.algorithm and job.algorithm != self._setup.algorithm:
             remedy = "allow it in the site file's policy, or start the client with --algorithm"
             raise AppError(f"the job wants to run {job.algorithm} in this silo; {remedy}", POLICY)
         if self._setup.stored_model:
-            check_tensors(self._app, job, Path(self._setup.stored_model))
-        if isinstance(self._app, LedClient) and self._place.size > 1:
-            self._led = LedRank(self._app, self._info, job, self._place, self._setup.rendezvous)
+            check_tensors(self._code.make_model_maker(ModelRequest()), job, Path(self._setup.stored_model))
+        if isinstance(app := self._code.client, LedClient) and self._place.size > 1:
+            self._led = LedRank(app, self._info, job, self._place, self._setup.rendezvous)
             if self._place.rank:
                 return 0
         files = None if self._place.rank else ClientFiles(self._info.state, job.uid)
         buffers = self._shared.buffers(job)
-        if isinstance(self._app, ScriptClient):
-            self._app.dp_sgd = make_dp_sgd_settings(job.noise, job.ranges) if job.noise else None
-            self._app.shared = SharedModel(self._shared.working, job.model)
-            if self._place.rank and not job.whole_replies:  # it makes no update, and gets the model with every task
-                buffers = buffers._replace(working=buffers.broadcast)
-                self._app.shared = SharedModel(self._shared.model, job.model)
+        working = self._shared.working
+        # A further rank of a script makes no update, and gets the model with every task.
+        if self._code.client is None and self._place.rank and not job.whole_replies:
+            buffers = buffers._replace(working=buffers.broadcast)
+            working = self._shared.model
+        setup = SiloSetup(
+            silo=self._info.silo,
+            state=self._info.state,
+            rank=self._place.rank,
+            gpu_ranks=self._gpu_ranks,
+            shared=SharedModel(working, job.model),
+            dp_sgd=make_dp_sgd_settings(job.noise, job.ranges) if job.noise else None,
+        )
         self._client = CheckedClient(
-            self._app,
+            self._code.join_silo(setup),
             self._info,
             job,
             buffers=buffers,

@@ -11,7 +11,7 @@ from dataclasses import asdict, replace
 from pathlib import Path
 
 from umbel.client.environment.job_modules import imports_from
-from umbel.client.loader import load
+from umbel.client.loader import load_code
 from umbel.common import files
 from umbel.common.contracts import table_environment, trial_messages
 from umbel.common.contracts.gain_baselines import BaselineMetrics, MetricExtremes, TrialMetrics, needs_trials
@@ -74,7 +74,7 @@ def with_simulated_trials(run: RunDirectory, plan: SimulationPlan, note: Note) -
         digest = start_digest(plan.dataset_for(silo.name).path)
         with (folder / LOG).open("w", encoding="utf-8") as log, contextlib.redirect_stdout(log), imports_from(source):
             own_plan = prepared(leave_others_out(plan, silo.name), folder, source, say, alone=True)
-            training = train_alone(load(plan.job.spec.app.reference, [source]), own_plan, folder)
+            training = train_alone(load_code(plan.job.spec.app.reference, [source]), own_plan, folder)
         write_alone_model(folder / trial_messages.MODEL, training, digest.result())
         return TrialMetrics(training.last, training.extremes)
 

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from umbel.client.scripts.client import ScriptClient
+from umbel.client.roles import JobCode
 from umbel.common.contracts.gain_baselines import BEST_ALONE, BaselineMetrics, MetricExtremes
 from umbel.core.evaluation_sums import describe_evaluation
 from umbel.core.task_batch import FailedCall, JoinedJob
@@ -82,9 +82,13 @@ class TrialMachines(Machines):
 
     brief: bool = False
 
-    def clients(self, app: Client, plan: SimulationPlan, job: JoinedJob, folder: Path) -> OneByOne:
-        if isinstance(app, ScriptClient):
-            return (BriefTrialScript if self.brief else TrialScript)(app, plan, job)
+    def clients(self, code: JobCode, plan: SimulationPlan, job: JoinedJob, folder: Path) -> OneByOne:
+        return code.apply(
+            to_client=lambda app: self._choose_clients(app, plan, job),
+            to_script=lambda script: (BriefTrialScript if self.brief else TrialScript)(script, plan, job),
+        )
+
+    def _choose_clients(self, app: Client, plan: SimulationPlan, job: JoinedJob) -> OneByOne:
         if self.brief:
             return BriefTrialClients(app, plan, job)
         if isinstance(app, ManyClients) and clients_of(app, plan, job).batched:
@@ -138,10 +142,10 @@ def leave_others_out(plan: SimulationPlan, name: str, **changes: object) -> Simu
 
 
 def train_alone(
-    app: Client, plan: SimulationPlan, state: Path, *, brief: bool = False, last_round: int | None = None
+    code: JobCode, plan: SimulationPlan, state: Path, *, brief: bool = False, last_round: int | None = None
 ) -> AloneTraining:
     """Prints a line for each round. Raises UmbelError."""
-    baseline = create_simulator(app, plan, state, say, TrialMachines(brief=brief))
+    baseline = create_simulator(code, plan, state, say, TrialMachines(brief=brief))
     assert isinstance(baseline, LocalBaseline)
     with contextlib.closing(baseline.clients):
         examples = baseline.clients.count(plan.names)[0]

@@ -9,6 +9,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from umbel.client.client_code import ClientCode
+from umbel.client.roles import JobCode
 from umbel.core.caller import METRIC, UNCHANGED
 from umbel.core.task_batch import JoinedJob
 from umbel.errors import CliError, UmbelError
@@ -53,8 +55,9 @@ class BriefClients(OneByOne):
 class BriefMachines(Machines):
     """This process, with `BriefClients`."""
 
-    def clients(self, app: Client, plan: SimulationPlan, job: JoinedJob, folder: Path) -> OneByOne:
-        return BriefClients(app, plan, job)
+    def clients(self, code: JobCode, plan: SimulationPlan, job: JoinedJob, folder: Path) -> OneByOne:
+        assert code.client is not None, "only a client of `federate` is tried"
+        return BriefClients(code.client, plan, job)
 
 
 def first_steps(
@@ -66,7 +69,7 @@ def first_steps(
     """
     try:
         given = {"data": data, "tables": {name: table for name, table in (tables or {}).items() if name in data}}
-        simulator = create_simulator(app, prepare(job, {}, given), scratch, lambda _: None, BriefMachines())
+        simulator = create_simulator(ClientCode(app), prepare(job, {}, given), scratch, lambda _: None, BriefMachines())
     except UmbelError as error:
         yield f"{NOT_TRIED}: {' '.join(str(error).split())}"
         return

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from umbel.client.environment.user_process import StartedBy, UserProcess, prepared
 from umbel.client.initial import make
-from umbel.client.loader import load
+from umbel.client.loader import load_code
 from umbel.client.reporting import notices
 from umbel.common.processes import lifeline
 from umbel.common.processes.popen import running_module
@@ -154,7 +154,7 @@ def _main(request: Path, out: Path) -> None:
     data = {name: Path(path) for name, path in given["data"].items()}
     own_folder = str(scratch) if given["try_train"] else ""  # so that the code does not write into the user's
     with prepared(UserProcess(StartedBy.SIMULATION, (own_folder, ""))):
-        app = load(job.spec.app.reference, [given["folder"]])
+        app = load_code(job.spec.app.reference, [given["folder"]]).client
     if not isinstance(app, Adapter):
         out.write_text(f"{NOT_TRIED}: this client was not created by `federate`" if given["try_train"] else "", "utf-8")
         return

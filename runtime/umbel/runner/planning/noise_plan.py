@@ -4,13 +4,16 @@ import contextlib
 import math
 import sys
 from collections.abc import Iterator, Mapping
+from functools import partial
 from pathlib import Path
 
 from umbel.aggregation.member_dp import deviation
 from umbel.client.environment.job_modules import imports_from
 from umbel.client.environment.user_process import StartedBy
-from umbel.client.loader import LoadError, load
-from umbel.client.scripts.client import ScriptClient
+from umbel.client.loader import LoadError, load_code
+from umbel.client.roles import Script
+from umbel.client.scripts.client import ScriptClient, ScriptSettings
+from umbel.client.scripts.stores import PackedCheckpoints
 from umbel.core import example_dp
 from umbel.errors import CliError, described
 from umbel.job import FederatedJob
@@ -18,7 +21,7 @@ from umbel.privacy import counts
 from umbel.privacy.noise import NOISE, Noise
 from umbel.privacy.terms import TightNoiseTerms, noise_of
 from umbel.runner.tables import Tables
-from umbel.sdk.api import Unsupported
+from umbel.sdk.api import Client, Unsupported
 from umbel.sdk.context import Context, Dataset
 
 
@@ -81,9 +84,9 @@ def _in_silos(
             dataset = Dataset(silo.dataset, data.get(silo.dataset), (tables or {}).get(silo.dataset))
             context = Context(silo.name, dataset, settings.of(silo.name), job.spec.seed)
             try:
-                app = load(job.spec.app.reference, [str(folder)])
-                if isinstance(app, ScriptClient):
-                    _start_script(app, job, noise, context)
+                app = load_code(job.spec.app.reference, [str(folder)]).apply(
+                    to_client=lambda client: client, to_script=partial(_start_script, job, noise, context)
+                )
                 summary = example_dp.check(app, noise, context)
                 with contextlib.suppress(Exception):  # a job that only evaluates has not needed its data so far
                     sizes[silo.name] = int(app.num_examples(context))
@@ -98,15 +101,15 @@ def _in_silos(
     yield from _high_delta(noise.terms.delta, noise.terms.unit, sizes)
 
 
-def _start_script(app: ScriptClient, job: FederatedJob, noise: Noise, context: Context) -> None:
+def _start_script(job: FederatedJob, noise: Noise, context: Context, script: Script) -> Client:
     """Runs the script up to its training, where it reports its noise and its number of examples."""
-    command = job.spec.app.command
-    if command and command.reads_data and context.dataset.path is None:
+    if script.command.reads_data and context.dataset.path is None:
         raise FileNotFoundError(context.dataset.name)
-    app.started_by = StartedBy.SIMULATION
-    app.dp_sgd = example_dp.make_dp_sgd_settings(noise, {metric.name: metric.range for metric in job.spec.metrics})
+    dp_sgd = example_dp.make_dp_sgd_settings(noise, {metric.name: metric.range for metric in job.spec.metrics})
+    app = ScriptClient(script, ScriptSettings(StartedBy.SIMULATION, dp_sgd=dp_sgd), PackedCheckpoints(Path(), ""))
     with contextlib.closing(app):
         app.num_examples(context)
+    return app
 
 
 def _high_delta(delta: float, unit: str, sizes: Mapping[str, int]) -> Iterator[str]:

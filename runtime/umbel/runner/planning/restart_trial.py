@@ -12,11 +12,11 @@ from typing import Any
 
 import numpy as np
 
-from umbel.client.loader import load
-from umbel.client.scripts.client import ScriptClient
+from umbel.client.loader import load_code
 from umbel.errors import CliError
 from umbel.job import FederatedJob
 from umbel.simulation.create_simulator import create_simulator
+from umbel.simulation.executors.machines import Machines
 from umbel.simulation.settings import prepare
 
 ROUNDS = 3
@@ -39,13 +39,11 @@ def try_restart(job: FederatedJob, folder: Path, data: Mapping[str, Path]) -> st
 
 def _simulated(job: FederatedJob, folder: Path, data: Mapping[str, Path], restarts: bool) -> tuple[int, dict[str, Any]]:
     plan = prepare(job, {}, {"data": {name: str(path) for name, path in data.items()}})
-    app = load(job.spec.app.reference, [str(folder)])
+    code = load_code(job.spec.app.reference, [str(folder)])
     faults = list[str]()
-    assert isinstance(app, ScriptClient)
-    app.restarts = restarts
     print(f"--try-restart: simulating {ROUNDS} rounds {'with' if restarts else 'without'} restarts", file=sys.stderr)
     with tempfile.TemporaryDirectory(prefix="umbel-trial-") as scratch:
-        simulator = create_simulator(app, plan, Path(scratch), faults.append)
+        simulator = create_simulator(code, plan, Path(scratch), faults.append, Machines(restarts_scripts=restarts))
         with contextlib.closing(simulator.clients):
             for record in simulator.run():
                 if record.outcome != "Committed":

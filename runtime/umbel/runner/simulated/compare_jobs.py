@@ -125,7 +125,7 @@ def _check_loads(client: str, path: Path) -> None:
     folder = str(path.resolve().parent)
     try:
         with imports_from(folder):
-            loader.load(client, [folder])
+            loader.load_code(client, [folder])
     except loader.LoadError as error:
         raise CliError(f"{path}: {error}") from error
 

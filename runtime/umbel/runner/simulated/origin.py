@@ -8,11 +8,10 @@ from umbel.common.contracts.job_code import main_digests
 from umbel.provenance.origin import SIMULATION, Origin, start_origin, write_origin
 from umbel.runner.directory import RunDirectory
 from umbel.runner.reporting import simulated
-from umbel.sdk.api import Client
 from umbel.simulation.clients import Clients
 
 
-def start_simulation_origin(run: RunDirectory, app: Client, clients: Clients, *, has_rounds: bool) -> Origin:
+def start_simulation_origin(run: RunDirectory, clients: Clients, *, has_rounds: bool) -> Origin:
     """Returns the origin, and stores it, so that a later release that resumes the simulation knows of this one."""
     plan = clients.plan
     settings = dict(simulated(plan)) | ({"baseline": plan.baseline} if plan.baseline else {})
@@ -21,6 +20,8 @@ def start_simulation_origin(run: RunDirectory, app: Client, clients: Clients, *,
     origin = replace(origin, simulation=settings, personal_models=getattr(algorithm, "is_personal", False))
     reference = plan.job.spec.app.reference
     paths = [run.facts.source]
-    origin = replace(origin, code=main_digests(reference, paths, list_modules(app, reference, paths)))
+    origin = replace(
+        origin, code=main_digests(reference, paths, list_modules(clients.plan.script_imports, reference, paths))
+    )
     write_origin(run.server_state, origin)
     return origin

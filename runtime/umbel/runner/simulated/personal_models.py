@@ -18,11 +18,14 @@ LAST = "model.safetensors"
 class PersonalModels:
     """The writer of single clients' models. The local baseline also writes those of the manifest's silos."""
 
-    def __init__(self, run: RunDirectory, app: Client, clients: Clients) -> None:
+    def __init__(self, run: RunDirectory, app: Client | None, clients: Clients) -> None:
         self._run = run
         self._names = clients.plan.settings.client_state.write
-        # The clients may train in other processes, but their state is in this one.
-        self._local = OneByOne(app, clients.plan, clients.job) if self._names else None
+        self._local: OneByOne | None = None
+        if self._names and app:  # the clients may train in other processes, but their state is in this one
+            self._local = OneByOne(app, clients.plan, clients.job)
+        elif self._names and isinstance(clients, OneByOne):
+            self._local = clients
 
     def write_last(self, simulator: Simulator | Baseline) -> None:
         self._write(simulator, LAST)

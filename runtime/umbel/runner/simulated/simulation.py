@@ -14,8 +14,7 @@ from typing import Any, Protocol
 from umbel.aggregation.departures import explain_once
 from umbel.client.environment.job_modules import imports_from
 from umbel.client.environment.user_process import StartedBy
-from umbel.client.loader import LoadError, load
-from umbel.client.scripts.client import ScriptClient
+from umbel.client.loader import LoadError, load_code
 from umbel.client.scripts.process import script_environment
 from umbel.common import files
 from umbel.common.contracts import job_states
@@ -55,7 +54,6 @@ from umbel.runner.simulated.simulation_checkpoints import (
     stored_tensors,
 )
 from umbel.runner.simulated.simulation_checks import check_memory
-from umbel.sdk.api import Client
 from umbel.sdk.data_names import file_metadata
 from umbel.server.initial_model import InitialModelError
 from umbel.server.storage import tensors
@@ -220,11 +218,10 @@ def _train(
 ) -> SimulationResult:
     """Only this function refers to the user's client, so that its data can be freed when it returns."""
     parts.recent_digests.clear()
-    app = load(plan.job.spec.app.reference, [machines.source])
-    if isinstance(app, ScriptClient):
-        app.stored = stored_tensors(run)
+    code = load_code(plan.job.spec.app.reference, [machines.source])
+    stored = stored_tensors(run) if plan.job.spec.app.script else ()
     with rewound_without_checkpoint(run, presenter.note):
-        simulator = create_simulator(app, plan, run.path, faults, machines)
+        simulator = create_simulator(code, plan, run.path, faults, machines, stored=stored)
     run.facts.partitions = list(simulator.clients.partitions)
     with contextlib.closing(simulator.clients):
         check_memory(plan, simulator.layout.update_layout().nbytes)
@@ -232,11 +229,10 @@ def _train(
             faults(warning)
         progress = _Progress(
             run,
-            app,
             simulator,
             presenter=presenter,
             faults=faults,
-            personal=PersonalModels(run, app, simulator.clients),
+            personal=PersonalModels(run, code.client, simulator.clients),
         )
         try:
             with measuring(run), run.history.open("a", buffering=1, encoding="utf-8") as file:
@@ -299,7 +295,6 @@ class _Progress:
     def __init__(
         self,
         run: RunDirectory,
-        app: Client,
         simulator: Simulator | Baseline,
         presenter: Presenter,
         faults: _Faults,
@@ -325,7 +320,7 @@ class _Progress:
             self._best = dict(simulator.best)
             self._recent.extend(earlier[-1:])
         earlier_code = read_code(run.server_state, run.facts.uid)
-        self._origin = start_simulation_origin(run, app, simulator.clients, has_rounds=simulator.version > 0)
+        self._origin = start_simulation_origin(run, simulator.clients, has_rounds=simulator.version > 0)
         if isinstance(simulator, Simulator):
             simulator.silos.note_code(earlier_code, self._origin.code)
 

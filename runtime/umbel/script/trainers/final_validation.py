@@ -59,7 +59,7 @@ class FinalValidation:
         except ScriptError as error:  # the training is done, and must not fail for this
             self._client.remark("uncounted", f"the evaluation after the training is not sent: {error}")
             return
-        if metrics.keys() >= set(self._client.task.metrics):
+        if metrics.keys() >= set(self._client.task.job.metrics):
             self._run.send_validation(validated)
         else:
             self._held_back = validated

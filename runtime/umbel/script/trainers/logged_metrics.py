@@ -42,14 +42,14 @@ class LoggedMetrics:
 
     @property
     def declared(self) -> Collection[str]:
-        return self._client.task.metrics
+        return self._client.task.job.metrics
 
     def find_names(self, keys: Iterable[str]) -> dict[str, str]:
         """Returns the job's name for each key that has one."""
         names = {}
         for key in keys:
             name = _remove_prefix(key)
-            if name and name in self._client.task.metrics:
+            if name and name in self._client.task.job.metrics:
                 names[key] = name
         return names
 

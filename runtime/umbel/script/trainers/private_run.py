@@ -148,7 +148,7 @@ class PrivateRun(TrainerRun):
 
     def get_pooled(self) -> dict[str, float]:
         """Returns the last published value of each of the job's metrics, or NaN."""
-        return self._get_published(self._client.task.metrics)
+        return self._get_published(self._client.task.job.metrics)
 
     def pool_metrics(self, examples: int, logged: Mapping[str, Any]) -> dict[str, float]:
         """Sends nothing: the trainer's evaluation has sent its counts, and ``logged`` has the pooled values."""

@@ -7,7 +7,6 @@ from typing import Any
 import numpy as np
 
 from umbel.client.loader import LoadError, load
-from umbel.client.scripts.client import ScriptClient
 from umbel.core.task_batch import Bytes, JoinedJob, TaskBatch
 from umbel.sdk.api import Client
 from umbel.sdk.many import ManyClients
@@ -15,7 +14,6 @@ from umbel.simulation.batched_clients import BatchedClients
 from umbel.simulation.clients import ClientError
 from umbel.simulation.dry_run import dry_run
 from umbel.simulation.one_by_one import OneByOne
-from umbel.simulation.scripted_silos import ScriptedSilos
 from umbel.simulation.settings import SimulationPlan
 from umbel.tensors import allocator
 
@@ -40,8 +38,6 @@ class WorkerSetup:
 
 def clients_of(app: Client, plan: SimulationPlan, job: JoinedJob) -> OneByOne:
     """Clients trained at once share their settings: where silos have some of their own, each is trained by itself."""
-    if isinstance(app, ScriptClient):
-        return ScriptedSilos(app, plan, job)
     if isinstance(app, ManyClients) and not plan.config.own:
         return BatchedClients(app, plan, job)
     return OneByOne(app, plan, job)

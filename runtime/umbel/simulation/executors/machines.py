@@ -3,12 +3,13 @@
 from dataclasses import dataclass
 from pathlib import Path
 
+from umbel.client.roles import JobCode
 from umbel.core.task_batch import JoinedJob
-from umbel.sdk.api import Client
 from umbel.simulation.clients import ClientError
 from umbel.simulation.executors.executor import WorkerSetup, clients_of
 from umbel.simulation.executors.remote_clients import DivisionRules, RemoteClients
 from umbel.simulation.one_by_one import OneByOne
+from umbel.simulation.scripted_silos import ScriptedSilos
 from umbel.simulation.settings import SimulationPlan
 
 
@@ -21,16 +22,21 @@ class Machines:
         dask: The address of a Dask scheduler, whose workers then train instead.
         source: The folder with the client's module.
         log: The file for exceptions of the user's code.
+        restarts_scripts: See `ScriptSettings.restarts`.
     """
 
     workers: int = 1
     dask: str = ""
     source: str = ""
     log: str = ""
+    restarts_scripts: bool = False
 
-    def clients(self, app: Client, plan: SimulationPlan, job: JoinedJob, folder: Path) -> OneByOne | RemoteClients:
+    def clients(self, code: JobCode, plan: SimulationPlan, job: JoinedJob, folder: Path) -> OneByOne | RemoteClients:
         """Starts the virtual clients. Local workers get their working directories in ``folder``. Raises ClientError."""
-        here = clients_of(app, plan, job)
+        here = code.apply(
+            to_client=lambda app: clients_of(app, plan, job),
+            to_script=lambda script: ScriptedSilos(script, plan, job, restarts=self.restarts_scripts),
+        )
         setup = WorkerSetup(plan, job, self.source, self.log)
         alone = not here.batched
         division = DivisionRules(here.batch, free=alone, by_silo=alone and bool(plan.silos))
