@@ -166,6 +166,21 @@ def test_an_edit_of_any_imported_module_is_named(how: Any, code: str) -> None:
         run.export("served")
 
 
+@pytest.mark.parametrize("code", [CLIENT, SCRIPT], ids=["client", "script"])
+def test_an_edit_of_a_file_that_the_job_never_imports_is_not_named(code: str) -> None:
+    more = {"args": ["job/job.yaml"]} if code is SCRIPT else {"config": {"heads": 1}}
+    job = write_job(Path("job"), f"def forward():\n    from layers import SLOPE\n{code}", **more)
+    for name in ("layers", "plot"):
+        (job / f"{name}.py").write_text("SLOPE = 1")
+    run = umbel.simulate(job, out="run", quiet=True)
+    edit("job/plot.py", "1", "2")
+    assert "code has changed" not in (run.export("served") / "README.md").read_text()
+    edit("job/layers.py", "1", "2")
+    edit("job/trained.py", "def forward", "def predict")
+    with pytest.warns(UserWarning, match=r"has changed since the training \('(layers|trained).py', '\w+.py'\)"):
+        run.export("again")
+
+
 def test_the_card_has_the_settings_without_secrets_and_silos() -> None:
     config = {"heads": 2, "token": "hunter2", "rates": {"uppsala": 0.5}, "notes": "/data/Uppsala_2020"}
     run = umbel.simulate(write_job(Path("job"), CLIENT, config=config), out="run", quiet=True)

@@ -59,7 +59,7 @@ def format_scaling_lines(names: DataNames) -> list[str]:
 
 def write_card(folder: Path, source: Source, saved: SavedModel) -> None:
     lines = [f"# {source.job.metadata.name}", "", f"This folder holds {saved.content}.", ""]
-    if source.list_changed_code():
+    if source.list_changed_code(saved.imported):
         lines += [CHANGED_CODE, ""]
     data = _describe_data(source.names)
     lines += ["## Load it", "", *_describe_loading(saved, has_scaler="scaler" in data)]

@@ -37,7 +37,7 @@ def export_model(
     try:
         with _staged(out) as folder:
             saved = _save_in_child(source, folder, merge=merge, state_dict=state_dict)
-            saved.warnings += source.list_warnings()
+            saved.warnings += source.list_warnings(saved.imported)
             saved.loading += card.format_scaling_lines(source.names)
             card.write_card(folder, source, saved)
     except OSError as error:

@@ -54,6 +54,7 @@ class SavedModel:
         classes: Where the model's class is defined, and those of its parts that are the job's own.
         layers: The model as torch prints it, if the reader has to build it.
         predictor: The function that predicts after these lines, if it is known.
+        imported: The job's files that were imported to build the model, by their paths in the job's folder.
     """
 
     content: str
@@ -64,3 +65,4 @@ class SavedModel:
     classes: dict[str, str] = field(default_factory=dict)
     layers: str = ""
     predictor: str = ""
+    imported: list[str] = field(default_factory=list)

@@ -1,14 +1,17 @@
 """Finds the model to export, its record, and the settings with which its job has built it."""
 
 import contextlib
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from umbel.common.contracts import job_states
 from umbel.common.contracts.job_code import digest_of, job_folder
+from umbel.common.contracts.script_command import ScriptCommand
 from umbel.common.job_folder import manifest_path
 from umbel.export.messages import ExportError
+from umbel.export.used_code import find_used_files
 from umbel.job import FederatedJob, load
 from umbel.manifest.merging import DATA_KEY, ROLE_KEY
 from umbel.manifest.preparation import with_result
@@ -59,19 +62,26 @@ class Source:
         rows = (self.record or {}).get("silos", ())
         return {silo.name for silo in self.job.spec.silos} | {row["name"] for row in rows if "name" in row}
 
-    def list_changed_code(self) -> list[str]:
-        """Returns the files that differ from the training's. One that is gone cannot have built the model."""
-        digests = (self.record or {}).get("code", {})
-        return [name for name, old in digests.items() if digest_of(self.code / name) not in (old, "")]
+    def list_changed_code(self, imported: Sequence[str]) -> list[str]:
+        """Returns the files in use that differ from the training's. One that is gone cannot have built the model.
 
-    def list_warnings(self) -> list[str]:
+        Args:
+            imported: As in `SavedModel`.
+        """
+        digests = (self.record or {}).get("code", {})
+        command = ScriptCommand.of(self.job.spec.app.reference)
+        script = [str(Path(command.script))] if command else []
+        used = find_used_files(self.code, digests, [*imported, *script])
+        return [name for name, old in digests.items() if name in used and digest_of(self.code / name) not in (old, "")]
+
+    def list_warnings(self, imported: Sequence[str]) -> list[str]:
         record = self.record or {}
         warnings = [] if self.record else [NO_RECORD.format(locate_record(self.model).name)]
         if record.get("outcome") in (job_states.FAILED, job_states.STOPPED):
             warnings.append(f"the job is {record['outcome']}, and this is its model after round {record['round']}")
         if record.get("madeBy") == TRIAL:
             warnings.append("this model was trained by a single silo, in a trial; the card has that silo's own metrics")
-        changed = self.list_changed_code()
+        changed = self.list_changed_code(imported)
         if changed:
             warnings.append(
                 f"the code has changed since the training ({listed(changed)}); the tensors still match, but a "

@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from umbel.common.contracts.job_code import list_imported_files, name_in_folder
 from umbel.errors import UmbelError, described
 from umbel.export.formats import tensors
 from umbel.export.formats.checks import check_settings
@@ -83,5 +84,7 @@ def write_answer(request: ExportRequest, answer: SavedModel | str) -> None:
     Args:
         answer: What was saved, or why nothing was saved.
     """
+    if isinstance(answer, SavedModel):
+        answer.imported = name_in_folder(list_imported_files(), request.reference, [request.code])
     content = " ".join(answer.split()) if isinstance(answer, str) else asdict(answer)
     Path(request.answer).write_text(json.dumps(content), "utf-8")
