@@ -3,7 +3,7 @@
 fields of the kinds, values of the charts, and metrics. What is gone has a minus, and what is new a plus. Exit status 1:
 something is gone.
 
-git worktree add ../released 547be614
+git worktree add ../released c16113df
 .venv/bin/python hack/surface.py ../released .
 
 Two options compare what an administrator sees instead. Something new may break a promise there too, so each difference
@@ -13,6 +13,7 @@ gives exit status 1. tests/released/intended.yaml has the reasons for those that
 --behavior   the form of printed columns, and how clients start for the site files of the first checkout's manual
 """
 
+import annotationlib
 import importlib.util
 import inspect
 import json
@@ -61,6 +62,7 @@ PATHS = {
 }
 # Earlier releases had these without an underscore, but their manuals left them out.
 NEVER_OFFERED = {"umbel.Context.turn_to"}
+UNEVALUATED = annotationlib.Format.STRING  # an annotation may name a class that only type checkers import
 
 
 def main(arguments: list[str]) -> int:
@@ -126,10 +128,10 @@ def members(path: str, value: Any) -> Iterator[str]:
     if inspect.isclass(value) and issubclass(value, Exception):
         return
     if callable(value):
-        parameters = inspect.signature(value).parameters
+        parameters = inspect.signature(value, annotation_format=UNEVALUATED).parameters
         yield from (f"{path}({name})" for name in parameters if name != "self" and not name.startswith("_"))
     if inspect.isclass(value):
-        for name in {*dir(value), *inspect.get_annotations(value)} - set(dir(object)):
+        for name in {*dir(value), *annotationlib.get_annotations(value, format=UNEVALUATED)} - set(dir(object)):
             if not name.startswith("_") and f"{path}.{name}" not in NEVER_OFFERED:
                 yield f"{path}.{name}"
                 yield from members(f"{path}.{name}", getattr(value, name, None))
