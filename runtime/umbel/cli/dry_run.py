@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any
 
 from umbel.job import FederatedJob
-from umbel.manifest.checks.defaults import describe_changed_defaults, describe_defaults
+from umbel.manifest.checks.defaults import describe_defaults
 from umbel.manifest.checks.risks import risks
 from umbel.manifest.read import document
 from umbel.manifest.yaml_io import scalar
@@ -64,9 +64,6 @@ def render_plan(
     notices = list(describe_defaults(job))
     if notices:
         lines += ["", *comment(notices)]
-    changed = [f"  {line}" for line in describe_changed_defaults(job)]
-    if changed:
-        lines += ["", *comment(["not set, and with another default than in 0.10:", *changed])]
     found = risks(job)
     lines += ["", *comment(f"warning: {risk.field}: {risk.message}" for risk in found)] if found else []
     return "\n".join(lines)

@@ -3,7 +3,8 @@
 A job records the release whose defaults it has, as "defaults": in run.json, in each checkpoint, and in its status on a
 hub. Whoever loads such a job passes that record to `migrate`, before `resolve`.
 
-To change a default, add its old value to `CHANGES` under the release that changes it.
+To change a default, add its old value to `CHANGES` under the release that changes it. A new rule that is no
+field's value asks `has_rules_of`.
 """
 
 from collections.abc import Collection, Mapping
@@ -13,7 +14,7 @@ from typing import Any, NamedTuple
 from pydantic.alias_generators import to_snake
 
 from umbel.manifest import strategies
-from umbel.manifest.fields.job import DEFAULTS_RELEASE, FederatedJob
+from umbel.manifest.fields.job import FederatedJob
 from umbel.manifest.fields.scalars import Part, PartWithUnset
 
 FIRST_DEFAULTS = ""  # the record of a job that began before 0.5, when none was kept
@@ -26,8 +27,8 @@ class Unwritten(NamedTuple):
     value: Any
 
 
-# For each release that has changed defaults: the values before it, by their path below spec. A path leads through
-# every entry of a list, and ends at a section that is absent.
+# For each release that has changed defaults or rules, the oldest first: the values before it, by their path below
+# spec. A path leads through every entry of a list, and ends at a section that is absent.
 CHANGES: Mapping[str, Mapping[str, Any]] = {
     "0.11": {
         "rounds.total": 50,
@@ -38,6 +39,9 @@ CHANGES: Mapping[str, Mapping[str, Any]] = {
         "metrics.mean": True,
         "analysis.precision": Unwritten("Exact"),  # the field `results`
         "privacy.differentialPrivacy.accounting": Unwritten("Renyi"),
+    },
+    "0.12": {
+        "metrics.mean": Unwritten(False),
     },
 }
 # The first defaults depend on the strategy. These are the parameters that differed, by built-in strategy.
@@ -51,9 +55,13 @@ FIRST_PARAMETERS: Mapping[str, Mapping[str, float]] = {
 PARTIAL_UPDATES = "rounds.partialUpdates"
 
 
-def is_new(job: FederatedJob) -> bool:
-    """Whether the job has this release's defaults. Only then do this release's new refusals apply to it."""
-    return job.defaults.release == DEFAULTS_RELEASE
+def has_rules_of(job: FederatedJob, release: str) -> bool:
+    """Whether the job began under ``release`` or later, so that the rules which that release introduced apply to it.
+
+    Args:
+        release: A key of `CHANGES`. Write it as a literal, so that the rule stays when `DEFAULTS_RELEASE` is raised.
+    """
+    return not _is_before(job.defaults.release, release)
 
 
 def migrate(job: FederatedJob, release: str) -> FederatedJob:

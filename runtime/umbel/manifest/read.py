@@ -58,7 +58,7 @@ def parse(data: Mapping[str, Any]) -> FederatedJob:
 
     The mappings in `config` are sorted by key, as a cluster has them. `resolve` checks whether the fields fit together.
     """
-    job = _validated(_without_record(data))
+    job = _validated(_without_record(data, known=(DEFAULTS_RELEASE,)))
     for config in (job.spec.app.config, *(silo.config for silo in job.spec.silos)):
         _sort_keys(config)
     return job
@@ -66,11 +66,13 @@ def parse(data: Mapping[str, Any]) -> FederatedJob:
 
 def parse_from_hub(data: Mapping[str, Any]) -> FederatedJob:
     """Like `parse`, for the manifest that a hub has written for a server. It records its defaults from 0.11 on."""
-    return migrate(parse(data), data.get(DEFAULTS, DEFAULTS_OF_0_10))
+    job = parse(_without_record(data, known=tuple(CHANGES)))
+    return migrate(job, data.get(DEFAULTS, DEFAULTS_OF_0_10))
 
 
-def _without_record(data: Mapping[str, Any]) -> Mapping[str, Any]:
-    if isinstance(data, Mapping) and data.get(DEFAULTS) in tuple(CHANGES):
+def _without_record(data: Mapping[str, Any], known: tuple[str, ...]) -> Mapping[str, Any]:
+    """Any other record of the job's defaults stays, and is then refused as an unknown field."""
+    if isinstance(data, Mapping) and data.get(DEFAULTS) in known:
         return {key: value for key, value in data.items() if key != DEFAULTS}
     return data
 

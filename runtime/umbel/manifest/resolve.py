@@ -11,7 +11,7 @@ from umbel.manifest.errors import JobError
 from umbel.manifest.fields.job import FederatedJob, Spec, Strategy
 from umbel.manifest.fields.kubernetes import Server, Silo
 from umbel.manifest.fields.rounds import DAY, EVALUATION_SECONDS, GATHER_SECONDS, Evaluation, Rounds
-from umbel.manifest.migration import is_new
+from umbel.manifest.migration import has_rules_of
 from umbel.manifest.strategies import LEAST_THRESHOLD
 from umbel.manifest.traits import Trait
 
@@ -40,7 +40,7 @@ def resolve(job: FederatedJob, *, simulated: bool = False) -> FederatedJob:
     metrics = tuple(released(spec).values())
     update = {"rounds": rounds, "evaluation": _evaluation(spec), "strategy": strategy, "metrics": metrics}
     spec = spec.model_copy(update=update)
-    if is_new(job):  # no value can be written for an earlier job, whose requests are each site's defaults
+    if has_rules_of(job, "0.11"):  # no value can be written for an earlier job, whose requests are each site's defaults
         reserving = {"server": _with_requests(spec.server), "silos": tuple(map(_with_requests, spec.silos))}
         spec = spec.model_copy(update=reserving)
     return job.model_copy(update={"spec": spec})

@@ -344,5 +344,5 @@ Program = Callable[[Silos, ProgramContext], Mapping[str, Any]]
 
 
 def is_new_job(ctx: ProgramContext) -> bool:
-    """Is `umbel.manifest.migration.is_new` for a program. A resumed analysis keeps the methods with which it began."""
+    """Whether the job began under 0.11 or later. A resumed analysis keeps the methods with which it began."""
     return ctx._is_new_job

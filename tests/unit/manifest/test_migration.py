@@ -14,12 +14,13 @@ from umbel.algorithms.momentum import FedAvgM
 from umbel.job import Fault, FederatedJob, JobError, Spec, load, parse, resolve
 from umbel.manifest.changes import EDIT_BOUNDS, changed_since, state_settings
 from umbel.manifest.checks import consistency
-from umbel.manifest.checks.defaults import describe_changed_defaults
-from umbel.manifest.migration import is_new, migrate
+from umbel.manifest.fields.job import DEFAULTS_RELEASE
+from umbel.manifest.migration import has_rules_of, migrate
 from umbel.manifest.read import parse_from_hub, with_rounds
 from umbel.rounds import events as ev
 from umbel.rounds.saved_state import SavedState
 from umbel.rounds.settings import RoundSettings
+from umbel.sdk.plain_numbers import list_pooled_only
 from umbel.simulation.settings import prepare
 from umbel_operator.hub.manifests.common import resolved_manifest
 
@@ -40,7 +41,7 @@ def manifest(**spec: Any) -> dict[str, Any]:
     return {**MANIFEST, "spec": {"app": {"client": "a:b"}, "silos": SILOS, **spec}}
 
 
-def job(release: str = "0.11", **spec: Any) -> FederatedJob:
+def job(release: str = DEFAULTS_RELEASE, **spec: Any) -> FederatedJob:
     return migrate(parse(manifest(**spec)), release)
 
 
@@ -113,19 +114,21 @@ def test_a_new_job_may_continue_an_earlier_one() -> None:
     assert changed_since(stored, resolve(job(continueFrom="earlier")), continued=True) == []
 
 
-def test_a_new_refusal_spares_an_earlier_job(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(("spared", "since"), [("0.5", "0.11"), ("0.11", "0.12")])
+def test_a_new_refusal_spares_an_earlier_job(spared: str, since: str, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(spec: Spec) -> Iterator[Fault]:
         yield Fault("spec.seed", "is refused", "remove it")
 
-    monkeypatch.setattr(consistency, "CHECKS_OF_NEW_JOBS", (refuse,))
-    resolve(resolve(job("0.5")))
-    with pytest.raises(JobError, match="is refused"):
-        resolve(job())
+    monkeypatch.setattr(consistency, "CHECKS_SINCE", {since: (refuse,)})
+    resolve(resolve(job(spared)))
+    for release in (since, DEFAULTS_RELEASE):
+        with pytest.raises(JobError, match="is refused"):
+            resolve(job(release))
 
 
 def test_unset_fields_reach_the_server_unset() -> None:
     at_server = resolve(parse_from_hub(json.loads(resolved_manifest(resolve(job())))))
-    assert is_new(at_server)
+    assert at_server.defaults.release == DEFAULTS_RELEASE
     spec = at_server.spec
     assert (spec.rounds.has_total, spec.rounds.has_timeout, spec.is_set("preflight")) == (False, False, False)
 
@@ -147,30 +150,31 @@ def test_an_edit_sets_and_unsets_a_field_also_across_a_restart() -> None:
     assert restarted.has_timeout
 
 
-def test_a_manifest_cannot_ask_for_earlier_defaults() -> None:
+@pytest.mark.parametrize("release", ["0.5", "0.11", "99.0"])
+def test_a_manifest_cannot_ask_for_other_defaults(release: str) -> None:
     with pytest.raises(JobError, match="defaults: unknown field"):
-        parse(manifest() | {"defaults": "0.5"})
+        parse(manifest() | {"defaults": release})
 
 
 @pytest.mark.parametrize(
-    ("spec", "fields"),
-    [
-        (
-            {"metrics": [{"name": "accuracy"}, {"name": "error", "mean": True}]},
-            ["rounds.timeoutSeconds", "preflight", "seed"],
-        ),
-        ({"rounds": {"timeoutSeconds": 600}, "preflight": False, "seed": 0}, []),
-        (
-            {"app": {"script": "a.py"}, "preflight": True, "metrics": [{"name": "recall"}]},
-            ["rounds.total", "rounds.timeoutSeconds", "seed", "metrics[0].mean"],
-        ),
-        (
-            {"app": {}, "rounds": {"timeoutSeconds": 600}, "analysis": WEIGHTED},
-            ["analysis.results", "analysis.steps[0].glm.robust"],
-        ),
-    ],
+    ("began", "rules"), [("", []), ("0.5", []), ("0.11", ["0.11"]), (DEFAULTS_RELEASE, ["0.11", "0.12"])]
 )
-def test_a_dry_run_names_the_unset_fields_whose_defaults_have_changed(spec: dict[str, Any], fields: list[str]) -> None:
-    lines = describe_changed_defaults(job(**spec))
-    assert [line.partition(":")[0] for line in lines] == [f"spec.{field}" for field in fields]
-    assert not list(describe_changed_defaults(job("0.5", **spec)))
+def test_a_job_has_the_rules_of_its_release_and_of_earlier_ones(began: str, rules: list[str]) -> None:
+    at_hub = resolve(job(began))
+    at_server = parse_from_hub(json.loads(resolved_manifest(at_hub)))
+    for read in (at_hub, at_server):
+        assert [release for release in ("0.11", "0.12") if has_rules_of(read, release)] == rules
+
+
+@pytest.mark.parametrize("name", ["acc", "Accuracy", "val_acc", "test/loss", "top5_acc", "acc@1", "mean_squared_error"])
+def test_another_name_of_a_mean_needs_no_declaration_in_a_new_job(name: str) -> None:
+    assert list_pooled_only(resolve(job(metrics=[{"name": name}]))) == []
+    assert list_pooled_only(resolve(job(metrics=[{"name": name, "mean": False}]))) == [name]
+    written = resolved_manifest(resolve(job("0.11", metrics=[{"name": name}])))
+    assert json.loads(written)["spec"]["metrics"] == [{"name": name}]
+    assert list_pooled_only(resolve(parse_from_hub(json.loads(written)))) == [name]
+
+
+@pytest.mark.parametrize("name", ["balanced_accuracy", "best_acc", "acc_macro", "rmse", "val_auc", "token_accuracy"])
+def test_a_similar_name_is_no_mean(name: str) -> None:
+    assert list_pooled_only(resolve(job(metrics=[{"name": name}]))) == [name]

@@ -3146,8 +3146,9 @@ spec:
                       enum: [Higher, Lower]
                     mean:
                       description: 'Declares that the metric is a mean over examples, so that a client
-                        may report it as a plain number. `loss`, `accuracy`, `mae` and `mse` need no declaration.
-                        Default: false.'
+                        may report it as a plain number. `loss`, `accuracy`, `mae` and `mse` always are.
+                        Default: true for their usual other names, such as `acc`, `val_loss` or `top5_acc`,
+                        and otherwise false.'
                       type: boolean
               privacy:
                 description: Privacy thresholds, secure aggregation and differential privacy.

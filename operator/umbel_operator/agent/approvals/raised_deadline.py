@@ -57,7 +57,7 @@ async def rule_on(
 
     if record is not None:
         await record.saved()  # which also reads the record, the first time
-        client = replace(client, predates_upgrade=entries.predates_upgrade(record.known(), request_of(client)))
+        client = replace(client, site_defaults=entries.site_defaults_of(record.known(), request_of(client)))
     requested = await rule_on_version(client)
     if requested.decision.reason not in REFUSALS or record is None:
         return requested, requested

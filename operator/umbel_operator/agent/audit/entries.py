@@ -8,6 +8,8 @@ import hashlib
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
+from umbel.common.contracts.releases import minor_release
+from umbel.manifest.fields.job import DEFAULTS_RELEASE
 from umbel_operator.agent.audit.chain import Entry
 from umbel_operator.agent.decisions.ledger import Debit, Grants, Ledger
 from umbel_operator.agent.decisions.policy import Decision
@@ -55,7 +57,7 @@ def decided(
     answer: ApprovalAnswer | None,
     site: SiteFile | None = None,
     *,
-    predates_upgrade: bool = False,
+    site_defaults: str = DEFAULTS_RELEASE,
 ) -> Entry:
     """Notes a decision about a job. The submitter is the hub's claim, which the silo cannot check.
 
@@ -73,20 +75,22 @@ def decided(
             entry["declared_loss"] = site.policy.privacy.declared_loss
     if site is not None and site.local_code:
         entry["local_code"] = list(site.local_code)
-    if not predates_upgrade:
-        entry[DEFAULTS] = "0.11"
+    if site_defaults:
+        entry[DEFAULTS] = site_defaults
     return entry if answer is None else {**entry, "answer": recorded_fields(answer)}
 
 
-def predates_upgrade(entries: Iterable[Entry], request: ApprovalRequest) -> bool:
-    """Whether an agent before 0.11 has decided this request, which then keeps the site file's earlier defaults.
+def site_defaults_of(entries: Iterable[Entry], request: ApprovalRequest) -> str:
+    """Returns the release under which this request was first decided, or "" for one before 0.11. The request keeps
+    that release's defaults of the site file.
 
     The hub chooses uids, so all that these defaults judge has to be the same too.
     """
     same = {name: getattr(request, name) for name in ("name", "uid", "image", "client", "dataset", "privacy")}
     same["terms_digest"] = hashlib.sha256(request.terms.encode()).hexdigest() if request.terms else None
-    decisions = (entry for entry in entries if entry["audit"] in (ALLOWED, REFUSED) and DEFAULTS not in entry)
-    return any(all(entry.get(name) == value for name, value in same.items()) for entry in decisions)
+    decisions = (entry for entry in entries if entry["audit"] in (ALLOWED, REFUSED))
+    matching = (entry for entry in decisions if all(entry.get(name) == value for name, value in same.items()))
+    return min([DEFAULTS_RELEASE, *(str(entry.get(DEFAULTS, "")) for entry in matching)], key=minor_release)
 
 
 def tried(client: FederatedClient, site: SiteFile, by: str, *, whole: bool, shared: bool = False) -> Entry:

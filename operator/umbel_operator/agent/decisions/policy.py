@@ -206,7 +206,7 @@ def _check_resources(client: FederatedClient, site: SiteFile) -> Decision | None
         exceeded = over_ceiling(client, site.pods.ceilings)
         if exceeded is None and site.slurm is not None:
             device = find_device_beyond_slurm(client, site.slurm)
-            if device is not None and not client.predates_upgrade:
+            if device is not None and not client.predates("0.11"):
                 return Decision(reasons.DEVICE_NOT_OFFERED, f"{device}; to offer it, set slurm.options.gres")
             exceeded = over_in_all(client, site.pods)
         requested = allocation(client, site.pods)
@@ -229,7 +229,7 @@ def _check_deadline_and_minimums(client: FederatedClient, site: SiteFile) -> Dec
     for name, attribute in (("minCohort", "min_cohort"), ("minExamples", "min_examples")):
         asked = client.privacy.get(name, 0)
         least = getattr(policy.privacy, attribute)
-        if asked < least and (policy.privacy.is_set(attribute) or not client.predates_upgrade):
+        if asked < least and (policy.privacy.is_set(attribute) or not client.predates("0.11")):
             return _too_weak(name, asked, least)
     return None
 
@@ -300,7 +300,7 @@ def _check_analysis(client: FederatedClient, site: SiteFile) -> Decision | None:
     if silo_minimum(terms) < required.min_silo_rows:
         return _too_weak("minSiloRows", silo_minimum(terms), required.min_silo_rows)
     table = site.datasets[client.dataset].table
-    if table is not None and table.allow_exact_results is None and client.predates_upgrade:
+    if table is not None and table.allow_exact_results is None and client.predates("0.11"):
         table = table.model_copy(update={"allow_exact_results": True})
     refusal = f"datasets.{client.dataset} has no table" if table is None else table.refusal(analysis)
     if refusal is None and not site.datasets[client.dataset].has_location:

@@ -48,10 +48,8 @@ class Decider:
             await _note_ends(client, managed, record)
             if client.desired != "Finished":
                 request = request_of(ruling.client)
-                is_earlier = ruling.client.predates_upgrade
-                record.note(
-                    entries.decided(request, ruling.decision, ruling.answer, self.site, predates_upgrade=is_earlier)
-                )
+                defaults = ruling.client.site_defaults
+                record.note(entries.decided(request, ruling.decision, ruling.answer, self.site, site_defaults=defaults))
                 if managed.first_started is not None:
                     note_suspension(client, record)
             if not await record.saved() and _is_about_to_start(client, ruling.decision, managed):

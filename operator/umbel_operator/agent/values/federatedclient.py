@@ -5,6 +5,8 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from typing import Any
 
+from umbel.common.contracts.releases import is_newer
+from umbel.manifest.fields.job import DEFAULTS_RELEASE
 from umbel_operator.api import client_schema, names
 from umbel_operator.api.client_schema import Desired
 from umbel_operator.api.conditions import find
@@ -71,7 +73,12 @@ class FederatedClient:
     waiting: str = ""  # what the job waits for: "Approval" or "Turn"
     keep_files: bool = False  # the job's spec.app.keepFiles
     wake: str | None = None  # the last pause that the hub has ended; None if the hub does not wake this client
-    predates_upgrade: bool = False  # the agent's own finding, and not the hub's; see `entries.predates_upgrade`
+    site_defaults: str = DEFAULTS_RELEASE  # the agent's own finding, and not the hub's; see `entries.site_defaults_of`
+
+    def predates(self, release: str) -> bool:
+        """Whether an agent before ``release`` has decided this request, which is then exempt from that release's new
+        rules and defaults of the site file."""
+        return is_newer(release, than=self.site_defaults)
 
     def condition(self, type_: str) -> Mapping[str, Any]:
         return find(self.status.get("conditions"), type_)

@@ -9,6 +9,7 @@ import click
 
 from umbel.errors import CliError
 from umbel.job import load
+from umbel.manifest.fields.job import DEFAULTS_RELEASE
 from umbel.status import reasons
 from umbel_operator.agent.approval_page.parts import JobSummary
 from umbel_operator.agent.approval_page.sections import JobAtSilo, sections
@@ -90,8 +91,8 @@ def _status_of_known(name: str, known: KnownJob, site: SiteFile) -> tuple[str, s
     """Returns what `_status` does. For a job without a stored request, that is what the audit record says."""
     request = known.request
     if known.stored is not None:
-        is_earlier = entries.predates_upgrade(known.recorded, request)
-        return _status(request, site, known.stored.answers_for(request, site), predates_upgrade=is_earlier)
+        defaults = entries.site_defaults_of(known.recorded, request)
+        return _status(request, site, known.stored.answers_for(request, site), site_defaults=defaults)
     entry = last_decisions(known.recorded)[request.name]
     if request.fingerprint != entry["fingerprint"]:
         raise CliError(f"{name}: its terms were too long for the audit record; use --manifest")
@@ -105,7 +106,7 @@ def _status_of_known(name: str, known: KnownJob, site: SiteFile) -> tuple[str, s
 
 
 def _status(
-    request: ApprovalRequest, site: SiteFile, answers: Answers | None, *, predates_upgrade: bool = False
+    request: ApprovalRequest, site: SiteFile, answers: Answers | None, *, site_defaults: str = DEFAULTS_RELEASE
 ) -> tuple[str, str]:
     """Returns the job's status, and the rule that refuses the job, if any.
 
@@ -114,7 +115,7 @@ def _status(
     """
     if not request.image:  # the hub will choose one, so all other rules are checked
         site = allowing_any_image(site)
-    decision = decide(replace(client_of(request, site.silo), predates_upgrade=predates_upgrade), site, answers or {})
+    decision = decide(replace(client_of(request, site.silo), site_defaults=site_defaults), site, answers or {})
     if decision.reason not in TO_BE_ASKED:
         return f"The site file refuses this job: {decision.message}.", decision.detail
     if answers is None:

@@ -5,7 +5,7 @@ from typing import Any
 
 from umbel.job import FederatedJob
 from umbel.job import Silo as Participant
-from umbel.manifest.migration import is_new
+from umbel.manifest.migration import has_rules_of
 from umbel.manifest.strategies import SINGLE_UPDATES
 from umbel.wire.pki import server_name
 from umbel_operator.api import names
@@ -106,7 +106,9 @@ def _privacy(manifest: FederatedJob) -> PrivacyModel:
     spec = manifest.spec
     privacy = spec.privacy
     # These jobs may publish values of one silo's update, which a silo's policy can refuse.
-    shows_one_silo = spec.strategy.name in SINGLE_UPDATES or (spec.compression.updates == "TopK" and is_new(manifest))
+    shows_one_silo = spec.strategy.name in SINGLE_UPDATES or (
+        spec.compression.updates == "TopK" and has_rules_of(manifest, "0.11")
+    )
     return PrivacyModel.model_construct(
         min_cohort=1 if shows_one_silo else privacy.min_cohort,
         min_examples=privacy.min_examples,

@@ -8,7 +8,7 @@ from typing import Any
 from umbel.job import FederatedJob
 from umbel.manifest.changes import DEFAULTS
 from umbel.manifest.fields.rounds import LOSS
-from umbel.manifest.migration import is_new
+from umbel.manifest.migration import has_rules_of
 from umbel_operator.api import names
 
 Object = dict[str, Any]
@@ -66,14 +66,14 @@ def resolved_manifest(job: FederatedJob) -> str:
     """Returns the manifest that the server reads, with all defaults and without the API server's own fields.
 
     A server refuses fields that it does not know. A new job makes use of that: it records the release of its defaults
-    in a field that no server before 0.11 knows, so that it never runs with older defaults.
+    in a field that a server of an earlier release refuses, so that it never runs with older defaults.
 
     A job that began under 0.10 keeps its bytes, so this leaves out what that release left out: a `loss` that the job
     does not declare, the empty `config` of a silo, the usual mode and transport, unused compression and bias
     correction, and what only the operator needs to know about approvals and the Service.
     """
     spec = job.spec.model_dump(mode="json", by_alias=True, exclude_none=True)
-    if not is_new(job):
+    if not has_rules_of(job, "0.11"):
         _leave_out_migrated_values(spec)
     spec["metrics"] = [metric for metric in spec["metrics"] if metric != {"name": LOSS}]
     del spec["approvalWaitSeconds"]
@@ -99,7 +99,7 @@ def resolved_manifest(job: FederatedJob) -> str:
         del spec["strategy"]["parameters"]["biasCorrection"]
     metadata = {"name": job.metadata.name, "namespace": job.metadata.namespace}
     body = {"apiVersion": job.api_version, "kind": job.kind, "metadata": metadata, "spec": spec}
-    if is_new(job):
+    if has_rules_of(job, "0.11"):
         body[DEFAULTS] = job.defaults.release
     return json.dumps(body, indent=1, sort_keys=True) + "\n"
 

@@ -5,7 +5,7 @@ import copy
 from umbel.common.contracts.continued_job import JOB_VARIABLE, STATE_VARIABLE
 from umbel.job import FederatedJob
 from umbel.manifest.fields.kubernetes import FIRST_PORT, SERVER_MEMORY
-from umbel.manifest.migration import is_new
+from umbel.manifest.migration import has_rules_of
 from umbel.wire.pki import operator_id
 from umbel_operator.api import names, pod_security
 from umbel_operator.api.quantity import larger, smaller
@@ -84,7 +84,7 @@ def beside_earlier_server(made: Object, uid: str) -> Object:
 
 def _pod(job: JobIdentity, manifest: FederatedJob, settings: HubSettings) -> Object:
     server = manifest.spec.server
-    node_seconds = NODE_SECONDS if is_new(manifest) else EARLIER_NODE_SECONDS
+    node_seconds = NODE_SECONDS if has_rules_of(manifest, "0.11") else EARLIER_NODE_SECONDS
     pod: Object = {
         "serviceAccountName": settings.servers.in_namespace(job.namespace).service_account or names.server(job.name),
         "terminationGracePeriodSeconds": STOP_SECONDS,

@@ -1,6 +1,6 @@
 """Decides whether a deleted job keeps its model volume, and which annotations it leaves there. Pure."""
 
-from umbel.manifest.fields.job import DEFAULTS_RELEASE
+from umbel.common.contracts.releases import is_newer
 from umbel_operator.api import names
 from umbel_operator.api.conditions import timestamp
 from umbel_operator.api.stored_status import read_status, read_summary
@@ -17,8 +17,9 @@ def keeps_volume(job: Object) -> bool:
     """Whether the volume outlives the job. ``retain`` does not count if the volume has the only copy."""
     model = job["spec"].get("model") or {}
     only_evaluates = {silo.get("role") for silo in job["spec"].get("silos") or ()} == {"Evaluate"}
-    # The operator refuses such an edit of a new job, but the API server has stored it all the same.
-    is_refused = defaults_of(job) == DEFAULTS_RELEASE and not ((model.get("output") or {}).get("uri") or only_evaluates)
+    needs_volume = not ((model.get("output") or {}).get("uri") or only_evaluates)
+    # The operator refuses such an edit if the job began under 0.11 or later, but the API server has stored it anyway.
+    is_refused = needs_volume and not is_newer("0.11", than=defaults_of(job))
     return bool(model.get("retain", True) or is_refused or find_output_error(job) or read_status(job).is_unreliable)
 
 

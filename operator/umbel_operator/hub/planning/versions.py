@@ -65,7 +65,7 @@ def image_too_old(faults: str) -> str:
     """Like `operator_too_old`, for the faults of a server, whose manifest the operator has checked."""
     fields = _list_unknown_fields(faults)
     remedy = "build the image on the hub's version of Umbel, and apply a new job"
-    if DEFAULTS in find_unknown_fields(faults):  # how a server before 0.11 refuses every new job
+    if DEFAULTS in find_unknown_fields(faults):  # how a server of an earlier release refuses every new job
         return f"Umbel in spec.app.image is older than {DEFAULTS_RELEASE}, which a new job needs; {remedy}"
     return fields and f"Umbel in spec.app.image is older than the hub and does not know {fields}; {remedy}"
 

@@ -5,7 +5,7 @@ one may cost the silo a round. So a client stays paused only while the server sa
 """
 
 from umbel.common.contracts import job_states
-from umbel.manifest.migration import is_new
+from umbel.manifest.migration import has_rules_of
 from umbel.status import silos as silo_rows
 from umbel_operator.hub.planning.participants import SiloStatus
 from umbel_operator.hub.planning.view import JobView
@@ -16,7 +16,7 @@ def pause_to_wake(view: JobView, silo: SiloStatus) -> str | None:
     name = silo.participant.name
     site = view.observed.silos[name]
     # On Slurm, a client also gives up its allocation while the job cannot reach its quorum.
-    if not (site.pauses or (site.uses_slurm and is_new(view.job))):
+    if not (site.pauses or (site.uses_slurm and has_rules_of(view.job, "0.11"))):
         return None
     if silo.pause and _has_work(view, name):
         return silo.pause

@@ -26,7 +26,7 @@ from umbel.manifest.errors import Fault, shown
 from umbel.manifest.fields import config
 from umbel.manifest.fields.job import FederatedJob, Spec
 from umbel.manifest.fields.rounds import LOSS, MAX_METRICS, Metric
-from umbel.manifest.migration import is_new
+from umbel.manifest.migration import has_rules_of
 
 UNLISTED = Metric(name=LOSS)
 SILOS = "the number of spec.silos"
@@ -38,8 +38,11 @@ PASSWORD = re.compile(r"://[^/@]*:[^/@]+@")
 def check(job: FederatedJob, *, simulated: bool = False) -> list[Fault]:
     """Returns every fault of a manifest whose fields are valid by themselves."""
     spec = job.spec
-    checks = (*CHECKS, *CHECKS_OF_NEW_JOBS) if is_new(job) else CHECKS
-    if is_new(job) and not simulated:
+    checks = CHECKS
+    for release, introduced in CHECKS_SINCE.items():
+        if has_rules_of(job, release):
+            checks = (*checks, *introduced)
+    if has_rules_of(job, "0.11") and not simulated:
         checks = (*checks, _sparse_updates)
     return [*(fault for faults in checks for fault in faults(spec)), *_strategy(spec, simulated=simulated)]
 
@@ -342,9 +345,8 @@ CHECKS = (
     initial_evaluation.refusals,
     baselines.refusals,
 )
-# These refuse what the previous release accepted. A job that began earlier is exempt, so the CRD does not have them.
-CHECKS_OF_NEW_JOBS: tuple[Callable[[Spec], Iterable[Fault]], ...] = (
-    wrong_results.refusals,
-    printed_names.refusals,
-    _noisy_means,
-)
+# By release: the checks that refuse what the release before it accepted. A job that began earlier is exempt, so the CRD
+# does not have them.
+CHECKS_SINCE: dict[str, tuple[Callable[[Spec], Iterable[Fault]], ...]] = {
+    "0.11": (wrong_results.refusals, printed_names.refusals, _noisy_means),
+}

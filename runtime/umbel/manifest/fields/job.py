@@ -56,7 +56,7 @@ from umbel.manifest.merging import DATA_KEY, ROLE_KEY, merge
 
 API_VERSION = "umbel.dev/v1alpha1"
 KIND = "FederatedJob"
-DEFAULTS_RELEASE = "0.11"  # the last one that has changed a default; see `migration.py`
+DEFAULTS_RELEASE = "0.12"  # the last one that has changed a default; see `migration.py`
 
 Weight = Annotated[Integer, Field(ge=1, le=10**6)]
 

@@ -1,6 +1,7 @@
 """The fields ``spec.rounds``, ``spec.evaluation``, ``spec.metrics``, ``spec.privacy`` and ``spec.limits``."""
 
 import math
+import re
 from collections.abc import Mapping
 from typing import Annotated, Literal
 
@@ -14,6 +15,12 @@ MAX_UPDATES = 10_000  # in one round; only a pool has that many members
 MAX_METRICS = 16
 LOSS = "loss"  # a metric of every job, also when it is not listed
 MEANS = (LOSS, "accuracy", "mae", "mse")  # these metrics are means over examples without a declaration
+# So are the libraries' other names for them, unless the job says otherwise. A balanced or a best accuracy is no mean.
+SYNONYMS_OF_MEANS = re.compile(
+    r"((val|valid|validation|eval|test)[_/.-])?"
+    r"(loss|mae|mse|mean_(absolute|squared)_error|(top_?\d+_|binary_|(sparse_)?categorical_)?acc(uracy)?|acc@?[15])",
+    re.IGNORECASE,
+)
 DAY = 86_400
 
 Range = tuple[float, float]
@@ -168,17 +175,20 @@ class Metric(PartWithUnset):
     better: Literal["Higher", "Lower"] | None = Field(
         default=None, description="Which values are better. Default: Lower for `loss`, unknown for others."
     )
-    mean: Flag = Field(
-        default=False,
+    mean: Flag | None = Field(
+        default=None,
         json_schema_extra=stays_unset,
         description="Declares that the metric is a mean over examples, so that a client may report it as a plain "
-        "number. `loss`, `accuracy`, `mae` and `mse` need no declaration. Default: false.",
+        "number. `loss`, `accuracy`, `mae` and `mse` always are. Default: true for their usual other names, such as "
+        "`acc`, `val_loss` or `top5_acc`, and otherwise false.",
     )
 
     @property
     def is_mean(self) -> bool:
         """Whether a client may report it as a plain number."""
-        return self.mean or self.name in MEANS
+        if self.name in MEANS:
+            return True
+        return bool(SYNONYMS_OF_MEANS.fullmatch(self.name)) if self.mean is None else self.mean
 
     @property
     def direction(self) -> int:

@@ -69,7 +69,7 @@ def test_a_new_job_with_an_old_image_holds_no_pods_and_waits() -> None:
     world.settle()
     assert (world.replicas, set(world.desired().values())) == (0, {"Suspended"})
     assert world.said("ServerReady") == world.said("Progressing") == ("False", "VersionMismatch")
-    assert "older than 0.11, which a new job needs" in world.condition("Progressing")["message"]
+    assert "older than 0.12, which a new job needs" in world.condition("Progressing")["message"]
     assert not world.has("Failed")
 
 

@@ -120,7 +120,7 @@ def test_a_device_that_slurm_would_not_be_asked_for_is_refused(group: str, devic
     found = decide(asked, slurm(), {})
     assert (found.reason, device in found.detail) == ("DeviceNotOffered", True)
     assert decide(asked, site_file(), {}).allowed
-    assert decide(replace(asked, predates_upgrade=True), slurm(), {}).allowed
+    assert decide(replace(asked, site_defaults=""), slurm(), {}).allowed
 
 
 def test_a_site_that_names_its_own_devices_on_slurm_takes_such_a_job() -> None:

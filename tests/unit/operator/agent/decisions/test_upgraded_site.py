@@ -1,6 +1,10 @@
-"""A request that an agent of 0.10.0 has decided keeps the site file's earlier defaults, and no other does."""
+"""A request that an agent of 0.10.0 has decided keeps the site file's earlier defaults, and no other does.
+
+Every request keeps the release under which it was first decided.
+"""
 
 import asyncio
+import json
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -9,6 +13,7 @@ import pytest
 from unit.operator.agent.private_jobs import PLAIN, policy
 from unit.operator.agent.silo import client, site_file
 
+from umbel.manifest.fields.job import DEFAULTS_RELEASE
 from umbel.status import reasons
 from umbel_operator.agent.approvals.queue import ApprovalQueue
 from umbel_operator.agent.audit import entries
@@ -26,9 +31,10 @@ from umbel_operator.agent.values.request import request_of
 EXACT = replace(PLAIN, program="p:p", analysis={"columns": {"age": {}}, "steps": [{"describe": {}}]})
 
 
-def accept_under_0_10(folder: Path, asked: FederatedClient) -> None:
+def accept_under_0_10(folder: Path, asked: FederatedClient, **later_fields: str) -> None:
     entry = entries.decided(request_of(asked), Decision(reasons.POLICY_ALLOWS), None)
     del entry["defaults"]
+    entry |= later_fields
     record = AuditRecord(FolderStorage(folder).record)
     record.note(entry)
     asyncio.run(record.save())
@@ -81,3 +87,14 @@ def test_only_an_accepted_job_is_spared_the_default_thresholds(tmp_path: Path, n
     accept_under_0_10(tmp_path, weak)
     assert decide(tmp_path, weak) == reasons.POLICY_ALLOWS
     assert decide(tmp_path, weak, **least) == "PrivacyTooWeak"
+
+
+def test_a_request_of_0_11_keeps_the_rules_of_0_11(tmp_path: Path) -> None:
+    asked = client(terms=EXACT.text)
+    accept_under_0_10(tmp_path, asked, defaults="0.11")
+    assert decide(tmp_path, asked) == "AnalysisNotAllowed"
+    recorded = [json.loads(line) for line in (tmp_path / "audit/000001.jsonl").read_text().splitlines()]
+    assert [(entry["audit"], entry["defaults"]) for entry in recorded] == [("allowed", "0.11"), ("refused", "0.11")]
+    known = replace(asked, site_defaults=entries.site_defaults_of(recorded, request_of(asked)))
+    assert (known.predates("0.11"), known.predates("0.12")) == (False, True)
+    assert entries.site_defaults_of(recorded, request_of(client())) == DEFAULTS_RELEASE
