@@ -11,8 +11,8 @@ import pytest
 from api.operator_process import ROOT, Operator, clients, condition, status
 from commands import umbel
 from manifests import job_manifest
-from released.installed import CLIENT, PREVIOUS, UNSUPPORTED, python_path_of
-from released.releases import taken_from
+from released.installed import CLIENT, UNSUPPORTED, python_path_of
+from released.releases import HERE, taken_from
 from umbel_cluster import charts
 from umbel_cluster.api import Api, serving
 
@@ -22,6 +22,7 @@ from .table import POLICY, Object
 
 pytestmark = [pytest.mark.api, pytest.mark.process]
 
+OLDEST = HERE / "547be614"  # 0.10.0, the last hub that runs beside the unsupported 0.9.0
 ROUNDS = 5
 SILOS = ("east", "north", "south")  # their agents and clients have 0.10.0
 LATE, EARLY = "late", "early"  # their agents have 0.9.0 and today's release
@@ -93,11 +94,11 @@ def hub(tmp_path_factory: pytest.TempPathFactory) -> Iterator[UpgradedHub]:
     folder = tmp_path_factory.mktemp("hub")
     (folder / "code").mkdir()
     (folder / "code/client.py").write_text(CLIENT)
-    paths = {"previous": python_path_of(PREVIOUS, folder / "previous"), "today": ""}
+    paths = {"previous": python_path_of(OLDEST, folder / "previous"), "today": ""}
     paths["unsupported"] = python_path_of(UNSUPPORTED, folder / "unsupported")
     images = {IMAGES[name]: os.pathsep.join(filter(None, [path, str(folder / "code")])) for name, path in paths.items()}
-    taken_from(PREVIOUS, "crds", folder / "previous")
-    chart = taken_from(PREVIOUS, "helm", folder / "previous") / "umbel-hub"
+    taken_from(OLDEST, "crds", folder / "previous")
+    chart = taken_from(OLDEST, "helm", folder / "previous") / "umbel-hub"
     with serving(tmp_path_factory.mktemp("api")) as api, contextlib.ExitStack() as stack:
         api.kubectl("apply", "--server-side", "-f", "-", input=charts.account(charts.HUB, "umbel-system"))
         # The Deployment's pod finds no node. It only tells the commands the hub's version.

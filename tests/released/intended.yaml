@@ -17,3 +17,8 @@
       lines:
         - "+ umbel-silo: Role umbel-agent may list events"
   behavior: []
+
+c16113df:  # 0.11.0
+  gone: []
+  rights: []
+  behavior: []

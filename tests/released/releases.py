@@ -17,10 +17,12 @@ HERE = Path(__file__).parent
 # The oldest first.
 COMMITS = (
     *("4c7f213", "1e9b297", "7df7c50", "a2fa4c27", "dbb244ad"),
-    *("d298d924", "53a4aca3", "b9f42743", "8bcd2e04", "d4062b39", "547be614"),
+    *("d298d924", "53a4aca3", "b9f42743", "8bcd2e04", "d4062b39", "547be614", "c16113df"),
 )
 RELEASES = [HERE / commit for commit in COMMITS]
 SUPPORTED = RELEASES[COMMITS.index("547be614") :]  # from 0.10.0 on
+PREVIOUS = RELEASES[-1]
+DEFAULTS = {"547be614": "0.5", "c16113df": "0.11"}  # what a job that began under a supported release has recorded
 
 
 def files(pattern: str) -> pytest.MarkDecorator:
@@ -68,8 +70,8 @@ def extract(file: Path, folder: Path) -> None:
 def unpacked(file: Path, folder: Path) -> Path:
     """The directory of the run. What it knows of its job's folder is where that lies now."""
     extract(file, folder)
-    facts = folder / "run/run.json"
-    facts.write_text(facts.read_text().replace("JOB", str(folder / "job")))
+    for facts in (folder / "run/run.json", *folder.glob("run/simulation.yaml")):
+        facts.write_text(facts.read_text().replace("JOB", str(folder / "job")))
     return folder / "run"
 
 

@@ -1,4 +1,4 @@
-"""An exact analysis of an earlier release keeps its results. It has a weighted regression without `robust`."""
+"""An analysis of an earlier release keeps its results. It has a weighted regression without `robust`."""
 
 import json
 from pathlib import Path
@@ -12,14 +12,14 @@ from .releases import files, kept, unpacked
 pytestmark = pytest.mark.process
 
 
-@files("finished-exact-analysis.tar.gz")
+@files("finished-*-analysis.tar.gz")
 def test_a_finished_analysis_exports_the_tables_of_its_release(file: Path, tmp_path: Path) -> None:
     umbel("report", unpacked(file, tmp_path), "--export", tmp_path / "exported")
     expected = {table.name: table.read_bytes() for table in (tmp_path / "expected").iterdir()}
     assert {table.name: table.read_bytes() for table in (tmp_path / "exported").glob("*.csv")} == expected
 
 
-@files("stopped-exact-analysis.tar.gz")
+@files("stopped-*-analysis.tar.gz")
 def test_a_stopped_analysis_ends_with_the_results_of_its_release(file: Path, tmp_path: Path) -> None:
     run = unpacked(file, tmp_path)
     umbel("run", "--resume", run)

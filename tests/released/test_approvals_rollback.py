@@ -1,4 +1,4 @@
-"""After a rollback, 0.10.0 reads the approvals and the audit record that today's commands have written."""
+"""After a rollback, the previous release reads the approvals and the audit record of today's commands."""
 
 import asyncio
 import os
@@ -18,13 +18,13 @@ from umbel_operator.agent.storage.in_folder import FolderStorage
 from umbel_operator.agent.values.client_records import Owner
 from umbel_operator.agent.values.request import request_of, requests_text
 
-from .releases import HERE, taken_from
+from .releases import PREVIOUS, taken_from
 
 pytestmark = pytest.mark.process
 
 COMMANDS = """
 import sys
-from umbel_operator.cli.at_silo.agent import agent
+from umbel_operator.cli.agent.agent import agent
 assert sys.modules["umbel_operator"].__file__.startswith(sys.path[0])
 for command in ("pending", "audit"):
     agent([command, *sys.argv[1:]], standalone_mode=False)
@@ -44,7 +44,7 @@ def test_a_change_request_and_the_audit_record_are_read(tmp_path: Path) -> None:
     asyncio.run(audit_record.append(storage.record, [{**entry, "by": "ada"} for entry in removals]))
     assert umbel("agent", "pending", *where).splitlines()[1].endswith("Waiting")
 
-    path = os.pathsep.join(str(taken_from(HERE / "547be614", part, tmp_path)) for part in ("operator", "runtime"))
+    path = os.pathsep.join(str(taken_from(PREVIOUS, part, tmp_path)) for part in ("operator", "runtime"))
     command = [sys.executable, "-P", "-c", COMMANDS, *where]
     output = subprocess.check_output(command, env={**os.environ, "PYTHONPATH": path}, text=True)
     assert output.splitlines()[1].endswith("Waiting")

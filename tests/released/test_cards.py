@@ -17,23 +17,24 @@ from .releases import SUPPORTED
 
 pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("ignore:__array__ implementation")]  # Keras' own
 
+# A card that several releases share is run once.
 CARDS = {
-    (release.name, name): code
+    card: f"{release.name}-{card[0]}"
     for release in SUPPORTED
-    for name, code in yaml.safe_load((release / "cards.yaml").read_text()).items()
+    for card in yaml.safe_load((release / "cards.yaml").read_text()).items()
 }
 NEEDS_OPTION = {"other keys", "strictly tied"}  # no file can serve both their own format and `load_state_dict`
 
 
-@pytest.mark.parametrize(("release", "name"), CARDS)
-def test_the_card_loads_the_trained_weights(release: str, name: str, tmp_path: Path, monkeypatch) -> None:
+@pytest.mark.parametrize(("name", "code"), CARDS, ids=CARDS.values())
+def test_the_card_loads_the_trained_weights(name: str, code: str, tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setenv("KERAS_BACKEND", "jax")
     torch.manual_seed(1)
     trained = read_weights(MODELS[name]())
     export_untrained(name, trained, tmp_path / "served")
     untrained = {"model": MODELS[name](), "base": card_models.make_base()}
     variables = {**vars(card_models), **untrained, "folder": str(tmp_path / "served")}
-    exec(CARDS[release, name], variables)
+    exec(code, variables)
     np.testing.assert_equal(read_weights(variables["model"]), trained)
 
 

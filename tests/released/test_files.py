@@ -11,14 +11,16 @@ from umbel.job import JobError, load, resolve
 from umbel.manifest.migration import DEFAULTS_OF_0_10, migrate
 from umbel_operator.agent.settings import site
 
-from .releases import files, kept
+from .releases import DEFAULTS, files, kept
 
 
 @files("manifests/*.yaml")
 def test_manifests(file: Path) -> None:
     given = yaml.safe_load(file.read_text())
     metrics = given["spec"].pop("metrics", [])
-    read = resolve(migrate(load(file), DEFAULTS_OF_0_10)).model_dump(mode="json", by_alias=True)
+    read = resolve(migrate(load(file), DEFAULTS.get(file.parents[1].name, DEFAULTS_OF_0_10))).model_dump(
+        mode="json", by_alias=True
+    )
     assert kept(given, read)
     assert all(any(kept(metric, found) for found in read["spec"]["metrics"]) for metric in metrics)
 

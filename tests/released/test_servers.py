@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 from umbel.job import parse, resolve
-from umbel.manifest.migration import DEFAULTS_OF_0_10, migrate
+from umbel.manifest.migration import migrate
 from umbel.manifest.strategies import BUILT_IN
 from umbel_operator.hub.manifests.common import resolved_manifest
 
-from .releases import each
+from .releases import DEFAULTS, each
 
 
 def paths(value: Any, at: str = "") -> Iterator[str]:
@@ -39,6 +39,6 @@ def test_an_earlier_job_has_only_fields_that_the_release_knows(release: Path, st
         "silos": [{"name": name, "dataset": "d"} for name in "abc"],
     }
     job = {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "j"}, "spec": spec}
-    for path in paths(json.loads(resolved_manifest(resolve(migrate(parse(job), DEFAULTS_OF_0_10))))):
+    for path in paths(json.loads(resolved_manifest(resolve(migrate(parse(job), DEFAULTS[release.name]))))):
         told = f"{strategy} {path}" if "parameters" in path else path
         assert any(field == told or field.startswith(f"{told}[]") for field in known), f"{told} is new"

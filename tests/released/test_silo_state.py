@@ -12,6 +12,8 @@ from umbel.privacy.participation_count import ParticipationCount
 
 from .releases import extract, files
 
+SPENT = {"547be614": "3.716", "c16113df": "3.801"}  # as each release's `umbel agent ledger` has printed it
+
 
 @files("silo-state.tar.gz")
 async def test_answers_ledger_and_audit_record_hold(file: Path, tmp_path: Path) -> None:
@@ -21,7 +23,7 @@ async def test_answers_ledger_and_audit_record_hold(file: Path, tmp_path: Path) 
         for client in json.loads((tmp_path / "clients.json").read_text()).values():
             silo.hub.put(client)
         assert await silo.decided("approved", "denied", "waiting") == ["PolicyAllows", "Denied", "ApprovalPending"]
-    assert (await silo.command("ledger")).splitlines()[1].split()[-2:] == ["8", "3.716"]
+    assert (await silo.command("ledger")).splitlines()[1].split()[-2:] == ["8", SPENT[file.parent.name]]
     assert "entries, intact" in await silo.command("audit")
 
 

@@ -9,10 +9,11 @@ import pytest
 from process.harness import Processes, processes
 from safetensors.numpy import load_file
 
-from .releases import evaluations, files, unpacked
+from .releases import COMMITS, evaluations, files, unpacked
 
 pytestmark = pytest.mark.process
 
+EXACT = COMMITS[COMMITS.index("547be614") :]  # the releases whose runs resume to the same bits
 QUORUM = 7
 LOCAL = {"output.weight", "output.bias"}
 
@@ -45,7 +46,7 @@ def test_a_stopped_run_ends_with_the_models_of_its_release(file: Path, tmp_path:
     """With a buffer, a private tensor and a best model; from 7df7c50 on also with SCAFFOLD and secure aggregation.
     The run with torch has an optimizer, a scheduler and a counter in each silo, and a server that spools. The
     script has the objects of its `keep`, and its random generators. The one with a plain metric leaves unset the
-    fields whose defaults 0.11 has changed.
+    fields whose defaults the next release has changed. That of 0.11.0 draws from its silos' secret seeds.
 
     1e9b297 rounded bfloat16 weights after every step. Today's server does not, so these may differ by that rounding.
     """
@@ -59,7 +60,7 @@ def test_a_stopped_run_ends_with_the_models_of_its_release(file: Path, tmp_path:
         assert found.keys() == expected.keys()
         for tensor, array in expected.items():
             tolerance = 2**-6 if array.dtype == ml_dtypes.bfloat16 and file.parent.name == "1e9b297" else 1e-6
-            if file.parent.name == "547be614" and "torch" not in file.name:  # torch's kernels depend on the CPU
+            if file.parent.name in EXACT and "torch" not in file.name:  # torch's kernels depend on the CPU
                 tolerance = 0
             np.testing.assert_allclose(found[tensor].astype(float), array.astype(float), rtol=tolerance, err_msg=tensor)
     if expected_history.exists():  # the stored rounds stay as they are, and the new ones have three digits

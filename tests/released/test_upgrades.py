@@ -15,7 +15,7 @@ from umbel.server.job_file import read_job
 from umbel.server.storage import checkpoint_store
 from umbel.server.storage.checkpoint_store import CheckpointError, CheckpointStore
 
-from .releases import HERE, RELEASES, unpacked
+from .releases import HERE, PREVIOUS, RELEASES, each, unpacked
 
 RUNS = [file for release in RELEASES for file in sorted(release.glob("*.tar.gz")) if "-state." not in file.name]
 
@@ -30,7 +30,7 @@ def load_checkpoint(run: RunDirectory) -> checkpoint_store.LoadedCheckpoint | No
 
 @pytest.fixture
 def run(tmp_path: Path) -> RunDirectory:
-    return RunDirectory.open(unpacked(HERE / "547be614/stopped-run-with-results.tar.gz", tmp_path))
+    return RunDirectory.open(unpacked(PREVIOUS / "stopped-run-with-results.tar.gz", tmp_path))
 
 
 @pytest.mark.parametrize("file", RUNS, ids=lambda file: str(file.relative_to(HERE)))
@@ -38,7 +38,7 @@ def test_every_stored_run_opens_and_stays_as_it_was(file: Path, tmp_path: Path) 
     folder = unpacked(file, tmp_path)
     before = read_files(folder)
     run = RunDirectory.open(folder)
-    assert load(run.job).defaults.release in ("", "0.5")
+    assert load(run.job).defaults.release == json.loads((folder / "run.json").read_text()).get("defaults", "")
     if run.history.exists():
         assert all(records.parse(json.loads(line)).round >= 0 for line in run.history.read_text().splitlines())
     if any(run.server_state.glob("checkpoints/*/state.json")):
@@ -46,7 +46,9 @@ def test_every_stored_run_opens_and_stays_as_it_was(file: Path, tmp_path: Path) 
     assert read_files(folder) == before
 
 
-def test_a_run_of_the_last_release_gets_no_fact_that_it_would_refuse_after_a_rollback(run: RunDirectory) -> None:
+@each()
+def test_a_run_gets_no_fact_that_its_release_would_refuse_after_a_rollback(release: Path, tmp_path: Path) -> None:
+    run = RunDirectory.open(unpacked(release / "stopped-run-with-results.tar.gz", tmp_path))
     known = json.loads((run.path / "run.json").read_text()).keys()
     run.save()
     assert json.loads((run.path / "run.json").read_text()).keys() == known
@@ -59,7 +61,8 @@ def reseal(file: Path, change) -> None:
     file.write_text(json.dumps({**body, "seal": hashlib.sha256(json.dumps(body).encode()).hexdigest()}))
 
 
-def test_a_conversion_that_fails_leaves_the_checkpoints_as_they_were(run: RunDirectory) -> None:
+def test_a_conversion_that_fails_leaves_the_checkpoints_as_they_were(tmp_path: Path) -> None:
+    run = RunDirectory.open(unpacked(HERE / "547be614/stopped-run-with-results.tar.gz", tmp_path))
     for file in run.server_state.glob("checkpoints/*/state.json"):
         reseal(file, lambda body: body["state"].update(board={"bytes": {}}))
     before = read_files(run.path)
