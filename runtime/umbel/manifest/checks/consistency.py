@@ -38,12 +38,12 @@ PASSWORD = re.compile(r"://[^/@]*:[^/@]+@")
 def check(job: FederatedJob, *, simulated: bool = False) -> list[Fault]:
     """Returns every fault of a manifest whose fields are valid by themselves."""
     spec = job.spec
-    checks = CHECKS
+    checks: list[Callable[[Spec], Iterable[Fault]]] = list(CHECKS)
     for release, introduced in CHECKS_SINCE.items():
         if has_rules_of(job, release):
-            checks = (*checks, *introduced)
+            checks += introduced
     if has_rules_of(job, "0.11") and not simulated:
-        checks = (*checks, _sparse_updates)
+        checks.append(_sparse_updates)
     return [*(fault for faults in checks for fault in faults(spec)), *_strategy(spec, simulated=simulated)]
 
 
