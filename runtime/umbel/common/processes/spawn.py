@@ -15,6 +15,8 @@ from typing import Any
 
 from umbel.common.processes import forks, lifeline
 
+FORK_SECONDS = 60.0  # for the answer of a fork server, which may be importing a framework
+
 
 @dataclass(frozen=True, slots=True)
 class Command:
@@ -95,7 +97,9 @@ class BlockingFork:
         with _request(command, server) as connection, contextlib.ExitStack() as unless_started:
             # Without a buffer, which could hide the exit code from `poll`.
             self._keeper = unless_started.enter_context(connection.makefile("rb", buffering=0))
+            connection.settimeout(FORK_SECONDS)
             self.pid = _pid(self._keeper.readline())
+            connection.settimeout(None)
             unless_started.pop_all()
         self.returncode: int | None = None
 
@@ -130,7 +134,9 @@ async def spawn(command: Command, server: socket.socket | None) -> Spawned:
         server: The socket to the fork server.
     """
     if server is not None:
-        with contextlib.suppress(OSError):  # the server has ended, or the system has no descriptors left for it
+        with contextlib.suppress(
+            OSError
+        ):  # the server has ended or hangs, or the system has no descriptors left for it
             return await _fork(command, server)
     return await asyncio.create_subprocess_exec(*command.words, **_popen_options(command))
 
@@ -154,7 +160,7 @@ async def _fork(command: Command, server: socket.socket) -> Forked:
     reader, writer = await asyncio.open_connection(sock=_request(command, server))
     with contextlib.ExitStack() as unless_started:
         unless_started.callback(writer.close)
-        pid = _pid(await reader.readline())
+        pid = _pid(await asyncio.wait_for(reader.readline(), FORK_SECONDS))
         unless_started.pop_all()
     return Forked(pid, reader, writer)
 
