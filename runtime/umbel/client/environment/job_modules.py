@@ -7,6 +7,7 @@ import importlib.util
 import os
 import pkgutil
 import sys
+import time
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from importlib.machinery import ModuleSpec, NamespaceLoader
@@ -20,20 +21,21 @@ NEVER_REPLACED = sys.stdlib_module_names | {"__main__", "umbel"}
 @contextlib.contextmanager
 def imports_from(folder: str) -> Iterator[None]:
     """Within the block, the modules of this folder and of its ``src`` are imported again, even if the caller has
-    imported them before, or namesakes from elsewhere. Afterwards the caller's modules, the import path and the command
-    line are as before, and the modules from folders that the job has added to the path are forgotten too."""
+    imported them before, or namesakes from elsewhere. So are those of any other folder in which the user has edited an
+    imported module, since the job may add that folder to its path. Afterwards the caller's modules, the import path and
+    the command line are as before, and the modules from folders that the job has added to the path are forgotten."""
     path = list(sys.path)
     arguments = sys.argv
     callers = dict(sys.modules)
     folders = [os.path.abspath(folder), os.path.abspath(os.path.join(folder, "src"))]  # the import path of an image
-    _forget(folders)
+    edited = _forget(folders)
     importlib.invalidate_caches()
     _garbage.note_size()
     try:
         yield
     finally:
         added = map(os.path.abspath, Counter(sys.path) - Counter(path))
-        _forget(folders, added=[entry for entry in added if not is_library(entry)])
+        _forget(folders, added=[*edited, *(entry for entry in added if not is_library(entry))])
         sys.path[:] = path
         sys.argv = arguments
         sys.modules.update({name: module for name, module in callers.items() if name not in sys.modules})
@@ -55,12 +57,38 @@ def _remove_doubtful_bytecode(files: Mapping[str, str]) -> None:
                 os.unlink(cached)
 
 
-def _forget(folders: Sequence[str], added: Sequence[str] = ()) -> None:
-    """Removes the modules of all these folders from `sys.modules`, and the namesakes of those in ``folders``."""
+def _forget(folders: Sequence[str], added: Sequence[str] | None = None) -> Sequence[str]:
+    """Removes the modules of all these folders from `sys.modules`, and the namesakes of those in ``folders``.
+
+    Returns ``added``, which by default has the folders with edited modules.
+    """
     files = _users_files()
     _remove_doubtful_bytecode(files)
+    added = _find_edited_folders(files) if added is None else added
     for name in _find_own([*folders, *added], files) | _find_namesakes(folders, files):
         del sys.modules[name]
+    return added
+
+
+def _find_edited_folders(files: Mapping[str, str]) -> list[str]:
+    """Returns the entries of the import path that have given modules whose sources are newer than this process."""
+    started = _find_process_start()
+    folders = set()
+    for name, file in files.items():
+        with contextlib.suppress(OSError, IndexError):
+            if name != "__main__" and file.endswith(".py") and os.path.getmtime(file) >= started:
+                folders.add(str(Path(file).absolute().parents[name.count(".") + file.endswith("__init__.py")]))
+    return sorted(folders)
+
+
+def _find_process_start() -> float:
+    """Returns a time just before it, or 0 on a system that does not tell."""
+    try:
+        ticks = int(Path("/proc/self/stat").read_text().rpartition(")")[2].split()[19])
+        uptime = float(Path("/proc/uptime").read_text().split()[0])
+    except OSError:
+        return 0.0
+    return time.time() - uptime + ticks / os.sysconf("SC_CLK_TCK") - 1
 
 
 def _find_own(folders: Sequence[str], files: Mapping[str, str]) -> set[str]:
