@@ -59,7 +59,7 @@ def test_a_job_fails_if_no_quorum_has_the_same_best_weights(command: str, best: 
         if epoch != "-":
             study.mark(silo, f"best-{epoch}")
     run = getattr(study, command)("closing_trainer.py", "{data}", rounds={"total": 9, "quorum": 2})
-    assert (run.outcome, run.reason.partition(":")[0]) == ("Failed", "SomeScriptsEnded")
+    assert (run.outcome, run.reason.partition(":")[0]) == ("Failed", "BestModelsDiffer")
     assert run.model["level"].item() == pytest.approx(3), "the last model stays"
 
 

@@ -20,6 +20,7 @@ from collections import Counter
 
 from umbel.common.contracts import job_states
 from umbel.common.contracts.closing_round import LOST_BEST
+from umbel.common.contracts.failure_codes import BEST_MODELS_DIFFER
 from umbel.common.contracts.script_length import expected_total
 from umbel.rounds import actions as do
 from umbel.rounds import reasons
@@ -31,11 +32,6 @@ from umbel.status.warnings import BEST_LOST, CLOSED_WITHOUT, NOT_CLOSED, TOO_FEW
 
 NO_NEW_ROUND = "; the loop of a job with spec.continueFrom also has the earlier job's epochs, so raise their number"
 CORRECT_AND_RESUME = "correct the script, and resume a local run with `umbel run --resume DIR`"
-NO_COMMON_MODEL = "too few scripts have ended with the same best model"
-CHOOSE_TOGETHER = (
-    "base early stopping and the best epoch on what `report` returns, or if silos may miss rounds or lose files, set "
-    "spec.model.keep and do not restore the weights"
-)
 
 
 def separate_closing(state: State, attempt: Attempt) -> bool:
@@ -157,8 +153,7 @@ def decide_end(state: State, attempt: Attempt) -> do.Finish | None:
     silos = len(attempt.cohort)
     all_ended = attempt.ended == silos
     if (saved.ending or all_ended) and _lacks_common_model(state, attempt):
-        message = f"{NO_COMMON_MODEL}, so the job's model is that of round {saved.committed}; {CHOOSE_TOGETHER}"
-        return do.Finish(job_states.FAILED, reasons.SOME_SCRIPTS_ENDED, message)
+        return do.Finish(job_states.FAILED, BEST_MODELS_DIFFER.name, BEST_MODELS_DIFFER.message)
     has_ended_test_silos = ends_test_silos(state) or not state.membership.test_silos
     state.trainers_ended = bool(saved.ending) or all_ended
     if saved.ending:

@@ -133,11 +133,67 @@ CLOSING_ROUND_UNSUPPORTED: Final = _define(
     "without TopK or Int4",
     "remove that call of `exchange` or that setting of the trainer, and set spec.model.keep to get the best model",
 )
+BEST_MODEL_FORGOTTEN: Final = _define(
+    "BestModelForgotten",
+    "a restarted script has ended with a model that is worse than one from before the restart, so it has lost its best",
+    "start a new job whose script has its best loss and best weights in a dict, and names that dict in `keep`",
+)
+BEST_MODELS_DIFFER: Final = _define(
+    "BestModelsDiffer",
+    "too few scripts have ended with the same best model, so the job's model is that of its last round",
+    "base early stopping and the best epoch on what `report` returns, or if silos may miss rounds or lose files, set "
+    "spec.model.keep and do not restore the weights",
+)
 STATE_NOT_KEPT: Final = _define(
     "StateNotKept",
-    "an optimizer, a scheduler or an Opacus accountant lasts from round to round, but is not in `keep`, so a restart "
-    "would reset it",
-    "create them before the loop, and pass them all to `rounds`, as in keep=[optimizer, scheduler, engine.accountant]",
+    "an optimizer, a scheduler or an Opacus accountant lasts from round to round, but a restart would reset it",
+    "create it before the loop, an optimizer with all its groups of parameters and alike on all ranks, and name an "
+    "accountant in `keep`, as in keep=[engine.accountant]",
+)
+SAVED_STATE_UNMATCHED: Final = _define(
+    "SavedStateUnmatched",
+    "the script's checkpoint has other optimizers, schedulers or objects in `keep` than the script has now",
+    "undo that change of the script, or start a new job with the last model as spec.model.initial",
+)
+CLASS_NUMBERS_DIFFER: Final = _define(
+    "ClassNumbersDiffer",
+    "a silo lacks the folder of one of the sample's classes, so its ImageFolder gives other classes other numbers",
+    "list the classes in spec.data.classes, and set dataset.target_transform = "
+    "script.data().class_numbers(dataset.classes).item",
+)
+COLUMN_ORDER_DIFFERS: Final = _define(
+    "ColumnOrderDiffers",
+    "a silo's table has the sample's columns in another order, so a script that reads by position would swap them",
+    "put that file's columns into the sample's order, or list them in spec.data.features, and select them by "
+    "script.data().features",
+)
+SCALER_DIFFERS: Final = _define(
+    "ScalerDiffers",
+    "the script fits a scaler to each silo's own rows, so the silos would train on different scales",
+    "set spec.prepare.scaling: true and call script.data().scale, or scale by constants; if each silo is meant to have "
+    "its own scaler, name it in `keep`",
+)
+ENCODER_DIFFERS: Final = _define(
+    "EncoderDiffers",
+    "the script fits an encoder to each silo's own rows, and it numbers a value differently than on spec.app.sample",
+    "fit it to a constant list of all values, or take them from spec.prepare; if each silo is meant to have its own "
+    "encoder, as of its patients, name it in `keep`",
+)
+SHAPE_CHANGED: Final = _define(
+    "ShapeChanged",
+    "a tensor of the model has changed its shape since the loop began",
+    "keep its first shape; if a layer sizes it in the first forward pass, as in quantization-aware training, run one "
+    "before the loop",
+)
+LOCAL_SHAPE_CHANGED: Final = _define(
+    "LocalShapeChanged",
+    "a tensor in spec.model.localParameters has another shape than in the silo's earlier rounds",
+    "restore the data from which the script has sized it, or start a new job with the last model as spec.model.initial",
+)
+SPARSE_TENSOR: Final = _define(
+    "SparseTensor",
+    "the model has a sparse tensor, which can be neither averaged nor stored",
+    "register a constant one with persistent=False, and make a trained one dense",
 )
 CONSTANT_REPLACED: Final = _define(
     "ConstantReplaced",
@@ -158,8 +214,10 @@ REPORT_BEFORE_EXCHANGE: Final = _define(
 )
 OTHER_WEIGHTS_VALIDATED: Final = _define(
     "OtherWeightsValidated",
-    "the weights have changed between the exchange and the validation's end, so the metrics are not the global model's",
-    "validate in evaluation mode, as after model.eval(), and change or swap the weights only after that",
+    "the script validates other weights than the exchange has loaded, such as an EMA, so the metrics are not the "
+    "global model's",
+    "validate the model that `rounds` got, after model.eval() and before any change; to validate an EMA, pass both to "
+    '`rounds`, as in torch.nn.ModuleDict({"model": model, "ema": ema.module})',
 )
 SECOND_LOOP: Final = _define(
     "SecondLoop",
