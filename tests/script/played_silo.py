@@ -74,6 +74,7 @@ class PlayedSilo:
         self.model: dict[str, Any] = {}
         self.frozen: Mapping[str, str] = {}  # the digests of the weights that `model` lacks
         self.steps: list[Steps] = []  # of each update
+        self.validations: list[Validated] = []
         self.losses: list[float] = []
         self.remarks: set[str] = set()
         self.counts: set[int] = set()
@@ -120,6 +121,8 @@ class PlayedSilo:
             task = replace(task, kind="evaluate")
         elif self.task.kind == "evaluate":
             if isinstance(answer, Validated):
+                self.validations.append(answer)
+            if isinstance(answer, Validated) and "loss" in answer.metrics:
                 self.losses.append(answer.metrics["loss"])
                 loss = self._published(task.round) if self._published else self.losses[-1]
                 task = replace(task, published={"loss": loss})

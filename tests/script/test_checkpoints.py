@@ -32,7 +32,6 @@ from umbel.tensors.layout import Layout
 from .study import Study, outcomes
 
 TASK = ScriptTask("train")
-ALONE: Any = SimpleNamespace(rank=0, ranks=1, task=TASK, gather=lambda value: [value])
 JOB = JoinedJob("uid", 0, {}, Layout.of({"w": np.zeros(1_000_000, np.float32)}), ranges={"loss": (0.0, np.inf)})
 
 
@@ -75,6 +74,13 @@ class Silo:
 
     def folders(self) -> list[Path]:
         return list(self.state.glob("script-checkpoints/*"))
+
+
+@pytest.fixture
+def alone(tmp_path: Path) -> Any:
+    """The link of a silo with one rank."""
+    checkpoints = tmp_path / "checkpoints"
+    return SimpleNamespace(rank=0, ranks=1, task=TASK, gather=lambda value: [value], checkpoints=checkpoints)
 
 
 @pytest.fixture
@@ -174,38 +180,38 @@ def test_a_state_of_release_0_4_opens(silo: Silo) -> None:
     assert silo.train() == 8
 
 
-def test_what_kept_objects_share_they_share_after_a_restart(tmp_path: Path) -> None:
+def test_what_kept_objects_share_they_share_after_a_restart(tmp_path: Path, alone: Any) -> None:
     by_name = {"small": np.zeros(1), "large": np.zeros(10_000)}
     flat = list(by_name.values())
     first = np.ones(3)
     objects = KeptObjects([first, by_name, flat])
-    objects.saver(LoopPosition(0, 0), ALONE, tmp_path)()
+    objects.saver(LoopPosition(0, 0), alone, tmp_path)()
     first += 1
-    objects.restore(tmp_path, ALONE)
+    objects.restore(tmp_path, alone)
     assert flat[0] is by_name["small"]
     assert flat[1] is by_name["large"]
     assert first.tolist() == [1, 1, 1]
 
 
 @pytest.mark.parametrize("was_secret", [False, True])
-def test_restored_generators_become_secret_unless_they_were(tmp_path: Path, was_secret: bool) -> None:
-    silo: Any = SimpleNamespace(**vars(ALONE) | {"task": ScriptTask("train", JobConstants(secret=new_secret()))})
-    KeptObjects([]).saver(LoopPosition(0, 0), silo if was_secret else ALONE, tmp_path)()
+def test_restored_generators_become_secret_unless_they_were(tmp_path: Path, alone: Any, was_secret: bool) -> None:
+    silo: Any = SimpleNamespace(**vars(alone) | {"task": ScriptTask("train", JobConstants(secret=new_secret()))})
+    KeptObjects([]).saver(LoopPosition(0, 0), silo if was_secret else alone, tmp_path)()
     following = random.random()
     KeptObjects([]).restore(tmp_path, silo)
     assert (random.random() == following) == was_secret
 
 
-def test_each_rank_gets_its_own_generators_back(tmp_path: Path) -> None:
+def test_each_rank_gets_its_own_generators_back(tmp_path: Path, alone: Any) -> None:
     other = random.Random(5)
-    first: Any = SimpleNamespace(rank=0, task=TASK, gather=lambda own: [own, {"random": other.getstate()}])
+    first: Any = SimpleNamespace(**vars(alone) | {"gather": lambda own: [own, {"random": other.getstate()}]})
     KeptObjects([]).saver(LoopPosition(0, 0), first, tmp_path)()
-    KeptObjects([]).restore(tmp_path, SimpleNamespace(rank=1, ranks=2, device=1, task=TASK))  # type: ignore[arg-type]
+    KeptObjects([]).restore(tmp_path, SimpleNamespace(**vars(alone) | {"rank": 1, "ranks": 2, "device": 1}))  # type: ignore[arg-type]
     assert random.random() == other.random()
 
 
 @pytest.mark.frameworks
-def test_tensors_come_back_as_they_were(tmp_path: Path) -> None:
+def test_tensors_come_back_as_they_were(tmp_path: Path, alone: Any) -> None:
     import torch
 
     values = torch.arange(120.0).view(2, 3, 4, 5)
@@ -222,15 +228,15 @@ def test_tensors_come_back_as_they_were(tmp_path: Path) -> None:
     ]
     kept = [*tensors, tensors[0]]
     objects = KeptObjects([kept])
-    objects.saver(LoopPosition(0, 0), ALONE, tmp_path)()
-    objects.restore(tmp_path, ALONE)
+    objects.saver(LoopPosition(0, 0), alone, tmp_path)()
+    objects.restore(tmp_path, alone)
     torch.testing.assert_close(kept[:-1], tensors, rtol=0, atol=0)
     assert kept[0] is kept[-1] is not tensors[0]
     assert kept[0].stride() == tensors[0].stride()
 
 
 @pytest.mark.frameworks
-def test_a_restart_never_holds_two_states_of_an_optimizer(tmp_path: Path) -> None:
+def test_a_restart_never_holds_two_states_of_an_optimizer(tmp_path: Path, alone: Any) -> None:
     """The CPU's allocator stands in for that of a GPU."""
     import torch
 
@@ -240,9 +246,9 @@ def test_a_restart_never_holds_two_states_of_an_optimizer(tmp_path: Path) -> Non
     with torch.profiler.profile(profile_memory=True, acc_events=True) as profile:
         optimizer.step()
         objects = KeptObjects([optimizer])
-        objects.saver(LoopPosition(0, 0), ALONE, tmp_path)()
+        objects.saver(LoopPosition(0, 0), alone, tmp_path)()
         optimizer.step()
-        objects.restore(tmp_path, ALONE)
+        objects.restore(tmp_path, alone)
     events = sorted(profile.events(), key=lambda event: event.time_range.start)
     peak_bytes = np.cumsum([event.self_cpu_memory_usage for event in events]).max()
     model_bytes = 400_000

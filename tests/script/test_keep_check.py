@@ -1,8 +1,7 @@
-"""Which optimizers, schedulers and accountants have to be in `keep`, and resuming once they are."""
+"""Which optimizers, schedulers and accountants a restart would reset, and resuming once they are kept."""
 
 import contextlib
-from collections.abc import Callable, Iterator
-from dataclasses import replace
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -10,39 +9,12 @@ import pytest
 import torch
 from torch.optim import SGD, Adam, lr_scheduler
 
-from umbel.script.loop_run import LoopRun
-from umbel.script.messages import ScriptTask
 from umbel.sdk.api import WrongResult
 
-from .played_silo import Killed, PlayedSilo
+from .loop_silo import LoopSilo, MakeTraining, Training
+from .played_silo import Killed
 
 pytestmark = [pytest.mark.frameworks, pytest.mark.essential]
-
-Training = tuple[list[Any], Callable[[int], object]]  # `keep`, and the function that trains an epoch
-MakeTraining = Callable[[torch.nn.Module], Training]
-
-
-class LoopSilo(PlayedSilo):
-    """Also hands a loop its checkpoint."""
-
-    def answer(self, answer: Any, tensors: Any = (), save: Any = None) -> None:
-        is_first = self.task.kind == "initial"
-        super().answer(answer, tensors, save)
-        if is_first:
-            self.task = replace(self.task, saved=self.resumed)
-
-    def train(self, folder: Path, make: MakeTraining) -> float:
-        """Runs a script of four epochs until its end or its first restart, and returns its weight."""
-        self.task, self.checkpoints = ScriptTask("initial"), folder
-        model = torch.nn.Linear(1, 1, bias=False)
-        torch.nn.init.zeros_(model.weight)
-        keep, train_epoch = make(model)
-        epochs: Any = LoopRun(self).rounds(range(4), model, 10, keep, 1)  # type: ignore[arg-type]
-        with contextlib.closing(epochs):
-            for epoch in epochs:
-                model.weight.grad = -torch.ones(1, 1)
-                train_epoch(epoch)
-        return model.weight.item()
 
 
 @contextlib.contextmanager
@@ -52,30 +24,51 @@ def not_kept(name: str) -> Iterator[None]:
     assert raised.value.code.name == "StateNotKept"
 
 
-def scheduled(*kept: str, plateau: bool = False, momentum: float = 0.5) -> MakeTraining:
+def made_in_epoch_0(*, momentum: float = 0.5, keeps_optimizer: bool = False) -> MakeTraining:
+    """With ``keeps_optimizer``, only the scheduler is made in the loop."""
+
     def make(model: torch.nn.Module) -> Training:
-        optimizer = SGD(model.parameters(), lr=1.0, momentum=momentum)
-        scheduler = lr_scheduler.ReduceLROnPlateau(optimizer) if plateau else lr_scheduler.StepLR(optimizer, 2, 0.1)
-        objects = {"optimizer": optimizer, "scheduler": scheduler}
-        return [objects[name] for name in kept], lambda _: (optimizer.step(), scheduler.step(*[1.0] * plateau))
+        objects = [SGD(model.parameters(), lr=1.0, momentum=momentum)] if keeps_optimizer else []
+
+        def train_epoch(_: int) -> None:
+            if not objects:
+                objects.append(SGD(model.parameters(), lr=1.0, momentum=momentum))
+            if len(objects) == 1:
+                objects.append(lr_scheduler.StepLR(objects[0], 2, 0.1))
+            for own in objects:
+                own.step()
+
+        return [], train_epoch
 
     return make
 
 
-def decaying(model: torch.nn.Module) -> Training:
-    optimizer = SGD(model.parameters(), lr=1.0)
-    return [], lambda _: (optimizer.step(), optimizer.param_groups[0].update(lr=0.5))
+def scheduled(model: torch.nn.Module) -> Training:
+    optimizer = SGD(model.parameters(), lr=1.0, momentum=0.5)
+    scheduler = lr_scheduler.StepLR(optimizer, 2, 0.1)
+    return [], lambda _: (optimizer.step(), scheduler.step())
 
 
-def with_own_step(model: torch.nn.Module) -> Training:
+def gaining_a_group(model: torch.nn.Module) -> Training:
+    optimizer = Adam(model.parameters())
+
+    def train_epoch(epoch: int) -> None:
+        if epoch == 1:
+            optimizer.add_param_group({"params": []})
+        optimizer.step()
+
+    return [], train_epoch
+
+
+def with_a_lambda(model: torch.nn.Module) -> Training:
     class Halving(lr_scheduler.StepLR):
         def step(self) -> None:
             self.last_epoch += 1
-            self.optimizer.param_groups[0]["lr"] = 0.5**self.last_epoch
+            self.rate = lambda: 0.5**self.last_epoch
 
     optimizer = SGD(model.parameters(), lr=1.0)
     scheduler = Halving(optimizer, 1)
-    return [optimizer], lambda _: (optimizer.step(), scheduler.step())
+    return [], lambda _: (optimizer.step(), scheduler.step())
 
 
 def accounted(model: torch.nn.Module) -> Training:
@@ -88,16 +81,15 @@ def accounted(model: torch.nn.Module) -> Training:
 @pytest.mark.parametrize(
     ("make", "name"),
     [
-        (scheduled(plateau=True), "SGD"),
-        (scheduled("scheduler", momentum=0), "SGD"),
-        (scheduled("optimizer"), "StepLR"),
-        (scheduled("optimizer", plateau=True), "ReduceLROnPlateau"),
-        (with_own_step, "Halving"),
-        (decaying, "SGD"),
+        (made_in_epoch_0(), "SGD"),
+        (made_in_epoch_0(momentum=0), "SGD"),
+        (made_in_epoch_0(keeps_optimizer=True), "StepLR"),
+        (gaining_a_group, "Adam has gained a group of parameters"),
+        (with_a_lambda, "Halving"),
         (accounted, "RDPAccountant"),
     ],
 )
-def test_what_outlasts_a_round_must_be_kept(tmp_path: Path, make: MakeTraining, name: str) -> None:
+def test_what_a_restart_would_reset_is_refused(tmp_path: Path, make: MakeTraining, name: str) -> None:
     silo = LoopSilo()
     with not_kept(name):
         silo.train(tmp_path, make)
@@ -157,14 +149,21 @@ def test_a_script_that_a_restart_cannot_change_is_not_refused(tmp_path: Path, ma
 def test_a_restart_after_each_round_does_not_hide_it(tmp_path: Path) -> None:
     silo = LoopSilo(kills=[1, 2, 3])
     with pytest.raises(Killed):
-        silo.train(tmp_path, scheduled())
+        silo.train(tmp_path, made_in_epoch_0())
     with not_kept("SGD"):
-        silo.train(tmp_path, scheduled())
+        silo.train(tmp_path, made_in_epoch_0())
 
 
-def test_the_failed_job_resumes_exactly_with_a_corrected_keep(tmp_path: Path) -> None:
+def test_the_failed_job_resumes_exactly_once_they_are_made_before_the_loop(tmp_path: Path) -> None:
     silo = LoopSilo()
     with not_kept("SGD"):
-        silo.train(tmp_path, scheduled())
+        silo.train(tmp_path, made_in_epoch_0())
     # The momentum is 1, 1.5, 1.75 and 1.875, and the rate 1, 1, 0.1 and 0.1.
-    assert silo.train(tmp_path, scheduled("scheduler", "optimizer")) == pytest.approx(2.5 + 0.3625)
+    assert silo.train(tmp_path, scheduled) == pytest.approx(2.5 + 0.3625)
+
+
+def test_ranks_with_different_optimizers_are_refused(tmp_path: Path) -> None:
+    silo = LoopSilo()
+    silo.gather = lambda value: [value, [] if isinstance(value, list) else value]  # type: ignore[method-assign]
+    with not_kept("SGD"):
+        silo.train(tmp_path, scheduled)

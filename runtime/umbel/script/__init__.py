@@ -45,6 +45,8 @@ def data(
     """
     from umbel.sdk.data_names import NO_NAMES, DataNames  # imports NumPy
 
+    if _run is not None:
+        _run.made.reads_names = True
     declared = _declared or NO_NAMES
     result = declared.prepared_json or ("" if prepared is None else json.dumps(dict(prepared)))
     return DataNames(declared.features or tuple(features), declared.classes or tuple(classes), result)
@@ -80,9 +82,10 @@ def rounds[Item](
         model: A torch module, or a dict of NumPy arrays or JAX pytrees. The global weights are written into it. Of a
             peft model, the frozen weights are not sent. A tensor with infinities stays in the silo.
         examples: The number of this silo's training examples. It is the silo's weight in the average.
-        keep: What has to survive a restart: objects with ``state_dict``, such as optimizers, and dicts, lists, arrays
-            or random generators that the script changes in place. The default generators are always saved. The job
-            fails if a torch optimizer with state, a scheduler or an Opacus accountant outlasts a round outside it.
+        keep: What else has to survive a restart: objects with ``state_dict``, and dicts, lists, arrays or random
+            generators that the script changes in place. Umbel always saves the default generators, and the torch
+            optimizers, schedulers and gradient scalers from before the loop. A scaler or encoder of scikit-learn in
+            ``keep`` is declared to be the silo's own.
         every: The number of items in a round. With steps as items, it is the number of steps.
         closing: Asks for a closing round with whatever weights the script has after the loop. A job that cannot have
             one then fails before any training, and not after it.
@@ -161,11 +164,13 @@ def attach[Item](
 
         # The process began with a run for the script's own loop. One for a trainer takes over its connection.
         silo = _run.hand_over()
+        made = _run.made
         kind = trainers.PrivateRun if silo.privacy else trainers.TrainerRun
         _run = kind(
             silo, is_test_silo=_role == "Evaluate", examples=examples, held_out=held_out, steps=steps, keep=keep
         )
         _run.send_frozen = send_frozen
+        _run.made = made
         trainers.attach(trainer, _run)
     return trainer
 
@@ -242,5 +247,7 @@ def report(examples: int, /, **metrics: Any) -> dict[str, Any]:
     if _run is not None and _run.may_only_report():
         from umbel.script.report_only_run import ReportOnlyRun
 
+        made = _run.made
         _run = ReportOnlyRun(_run.hand_over())
+        _run.made = made
     return metrics if _run is None else _run.report(examples, metrics)

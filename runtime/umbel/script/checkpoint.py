@@ -1,8 +1,7 @@
-"""Saves what a script has named in ``keep``, and the default random generators. It looks for nothing else.
+"""Saves what a script has named in ``keep``, its `FoundObjects`, and the default random generators.
 
 A checkpoint is a folder in the silo's state directory, which the script's own process writes. Its pickles have plain
-values and the libraries' own states. They name no class of Umbel's, so that a later release opens them. Only the
-validations do, which are nested pickles that a resumed script can do without.
+values and the libraries' own states. They name no class of Umbel's, so that a later release opens them.
 """
 
 import contextlib
@@ -23,8 +22,12 @@ import xxhash
 from umbel.common import large_files
 from umbel.script.client_link import ClientLink
 from umbel.script.errors import ScriptError
-from umbel.script.keep_check import KeepCheck
-from umbel.script.messages import Validated
+from umbel.script.found_objects import FoundObjects, SavedObject, load_state
+from umbel.script.in_place import has_tensors_to_fill, keeping_containers, load_in_place
+from umbel.script.keep_changes import split_keep
+from umbel.script.keep_check import KeepCheck, is_optimizer, is_scheduler
+from umbel.script.made_objects import is_transformer
+from umbel.script.round_history import RoundHistory, find_history
 from umbel.script.tensor_pickles import TensorUnpickler, TensorWriter
 from umbel.sdk.api import ScriptFailed
 from umbel.sdk.seeding import mix_secret
@@ -95,22 +98,26 @@ class KeptObjects:
     Of several ranks, the first one saves its objects, and the default generators of each.
 
     Args:
+        history: It is saved and restored together with the checkpoints.
         model: The script's torch module, or None.
+        made: The optimizers, schedulers and gradient scalers from before a loop.
 
     Attributes:
         check: Finds what ``keep`` lacks. Only a script's own loop turns it on.
-        model_digests: Of each global model that the script's loop has loaded, by round. Checkpoints have them too.
-        digests_before_cast: Those digests, by `Fingerprint.digest_sample` of the models in half precision.
     """
 
-    def __init__(self, keep: Sequence[Any], model: Any = None) -> None:
+    def __init__(
+        self, keep: Sequence[Any], model: Any = None, *, history: RoundHistory | None = None, made: Sequence[Any] = ()
+    ) -> None:
         self._keep = list(keep)
         self.check = KeepCheck(self._keep, model)
-        self.model_digests: dict[int, bytes] = {}
-        self.digests_before_cast: dict[bytes, bytes] = {}
-        self._validations: dict[bytes, bytes] = {}  # pickled, by the digest of the validated model
+        self.found = FoundObjects(made, self.check)
+        self._history = history or RoundHistory()
         # A checkpoint stores these, and is refused if they differ. So the classes that trainers keep cannot be renamed.
         self._type_names = [type(kept).__name__ for kept in self._keep]
+        self._roles = [
+            self.check.describe_role(kept) if is_optimizer(kept) or is_scheduler(kept) else "" for kept in self._keep
+        ]
         self._accesses = [_make_state_access(kept) for kept in self._keep]
         _refuse_inner_objects(self._keep)
         # The states are pickled in three groups. Dicts and lists come first, so that `restore_containers` can stop
@@ -122,16 +129,10 @@ class KeptObjects:
         self._pickle_states(TensorWriter())  # to fail before the first round if that is impossible
         self._last_tensors: tuple[Path, str] | None = None  # the file that was written last, and its digest
 
-    def note_validation(self, digest: bytes, validated: Validated) -> None:
-        self._validations[digest] = pickle.dumps(validated)
-
-    def find_validation(self, digest: bytes) -> Validated | None:
-        """Returns what the script has reported for the global model with this digest, also before a restart."""
-        try:
-            validated: Validated = pickle.loads(self._validations[digest])  # noqa: S301
-        except KeyError, AttributeError, ImportError, TypeError:  # another release may have other classes
-            return None
-        return validated
+    @property
+    def may_hold_best(self) -> bool:
+        """Whether ``keep`` has a dict, a list, an array or a module, in which a script could remember its best."""
+        return any(isinstance(kept, dict | list | np.ndarray) or _copies_in_place(kept) for kept in self._keep)
 
     def _pickle_states(self, tensors: TensorWriter) -> bytes:
         states = [self._accesses[index].get() for index in self._order]
@@ -161,13 +162,12 @@ class KeptObjects:
         saved = {
             "position": tuple(position),
             "kinds": self._type_names,
+            "roles": self._roles,
             "pickles": pickles,
+            "found": self.found.save(tensors.dumps),
             "undecided": undecided,
             "by_rank": generators,
             "has_secret": bool(client.task.job.secret),
-            "model_digests": self.model_digests,
-            "digests_before_cast": self.digests_before_cast,
-            "validations": self._validations,
         }
 
         def save() -> None:
@@ -180,6 +180,7 @@ class KeptObjects:
                     digest = _write_tensors(tensors, path)
                 (folder / (TENSORS + DIGEST)).write_text(digest)
                 (folder / KEPT).write_bytes(pickle.dumps(saved))
+                self._history.save(find_history(client.checkpoints))
             self._last_tensors = (path, digest)
 
         return save
@@ -210,15 +211,24 @@ class KeptObjects:
     def restore(self, folder: Path, client: ClientLink) -> None:
         saved = _read(folder)
         earlier, added = self._split_added(saved)
-        earlier._restore_objects(earlier._order, saved, folder, client)  # noqa: SLF001
-        for kept in added:
-            if pickled := saved.get("undecided", {}).get(self.check.describe_role(kept)):
-                with (folder / TENSORS).open("rb") as file:
-                    gpu = client.device if client.ranks > 1 else None
-                    kept.load_state_dict(TensorUnpickler(pickled, file, gpu).load())
-        self.model_digests = saved.get("model_digests", {})  # 0.7.0 has none
-        self.digests_before_cast.update(saved.get("digests_before_cast", {}))  # 0.10.0 has none
-        self._validations = saved.get("validations", {})
+        found = [SavedObject(*entry) for entry in saved.get("found", ())]  # 0.11.0 has none
+
+        def loads(pickled: bytes, own: Any) -> Any:
+            with (folder / TENSORS).open("rb") as file:
+                unpickler = TensorUnpickler(pickled, file, client.device if client.ranks > 1 else None)
+                unpickler.on_cpu = has_tensors_to_fill(own)
+                return unpickler.load()
+
+        with keeping_containers([*self._keep, *self.found.list_all()]):
+            earlier._restore_objects(earlier._order, saved, folder, client)  # noqa: SLF001
+            self.found.restore(found, loads)
+            # A script that has failed with StateNotKept may have been corrected in either way.
+            undecided = saved.get("undecided", {})
+            for own in (*added, *self.found.list_saved_here()) if undecided else ():
+                role = self.check.describe_role(own)
+                if role in undecided and not any(entry.role == role for entry in found):
+                    load_state(own, loads(undecided[role], own))
+        self._history.load(find_history(client.checkpoints), saved)
         by_rank = saved.get("by_rank") or [saved["generators"]]  # 0.4.0 has those of rank 0
         restore_default_generators(by_rank[client.rank % len(by_rank)])  # the silo may have got more ranks
         if not saved.get("has_secret"):  # this job may continue one that had a public seed
@@ -226,22 +236,9 @@ class KeptObjects:
 
     def _split_added(self, saved: Any) -> tuple[KeptObjects, list[Any]]:
         """Returns the objects that ``keep`` had at the checkpoint, and those that a corrected script has added."""
-        if saved["kinds"] == self._type_names:
+        if (saved["kinds"], saved.get("roles", self._roles)) == (self._type_names, self._roles):
             return self, []
-        earlier: list[Any] = []
-        added: list[Any] = []
-        missing = list(saved["kinds"])
-        for kept in self._keep:
-            is_new = self.check.describe_role(kept) in saved.get("undecided", {})
-            if missing[:1] == [type(kept).__name__] and not is_new:
-                del missing[0]
-                earlier.append(kept)
-            else:
-                added.append(kept)
-        if missing or not all(hasattr(kept, "load_state_dict") for kept in added):
-            raise ScriptError(
-                f"`keep` had {saved['kinds']} before the restart, and now has {self._type_names}; undo this change"
-            )
+        earlier, added = split_keep(saved, self._keep, self.found.list_saved_here(), self.check.describe_role)
         return KeptObjects(earlier), added
 
     def _restore_objects(self, indices: Sequence[int], saved: Any, folder: Path, client: ClientLink) -> None:
@@ -251,8 +248,10 @@ class KeptObjects:
             with (folder / TENSORS).open("rb") as file:
                 unpickler = TensorUnpickler(saved["pickles"], file, client.device if client.ranks > 1 else None)
                 for index in indices:
-                    _free_state(self._keep[index])
-                    unpickler.on_cpu = _copies_in_place(self._keep[index])
+                    kept = self._keep[index]
+                    if isinstance(kept, dict | list) and not hasattr(kept, "load_state_dict"):
+                        kept.clear()  # so that a GPU never holds both
+                    unpickler.on_cpu = _copies_in_place(kept) or has_tensors_to_fill(kept)
                     states[index] = unpickler.load()
         # They are set in the order of ``keep``, and not in that of the pickle.
         for index in sorted(indices):
@@ -278,20 +277,10 @@ def _copies_in_place(kept: Any) -> bool:
     return torch is not None and isinstance(kept, torch.nn.Module | torch.Tensor)
 
 
-def _free_state(kept: Any) -> None:
-    """Drops what the checkpoint is about to replace, so that a GPU never holds both."""
-    torch = sys.modules.get("torch")
-    load_state_dict = getattr(type(kept), "load_state_dict", None)
-    if load_state_dict is None and isinstance(kept, dict | list):
-        kept.clear()
-    elif torch and load_state_dict is torch.optim.Optimizer.load_state_dict:  # an override may need the old state
-        kept.state.clear()
-
-
 def _make_state_access(kept: Any) -> StateAccess:
     torch = sys.modules.get("torch")
     if hasattr(kept, "state_dict") and hasattr(kept, "load_state_dict"):
-        return StateAccess(kept.state_dict, kept.load_state_dict)
+        return StateAccess(kept.state_dict, partial(load_in_place, kept))
     if isinstance(kept, dict):
         return StateAccess(lambda: dict(kept), lambda state: _refill(kept, state))
     if isinstance(kept, list):
@@ -306,6 +295,8 @@ def _make_state_access(kept: Any) -> StateAccess:
         return StateAccess(kept.getstate, kept.setstate)
     if hasattr(kept, "get_state") and hasattr(kept, "set_state"):  # torch.Generator and numpy.random.RandomState
         return StateAccess(kept.get_state, kept.set_state)
+    if is_transformer(kept):
+        return StateAccess(lambda: dict(vars(kept)), vars(kept).update)
     remedy = ". To keep the attributes of a plain object, write keep=[vars(...)]" if hasattr(kept, "__dict__") else ""
     raise ScriptError(f"`keep` cannot restore a {type(kept).__name__} in place; pass {KINDS}{remedy}")
 

@@ -80,6 +80,8 @@ class ClientLink:
             save()
             self.send(SAVED)
         self.task = self._receive()
+        if self.task.probes:
+            _discard_output()
         self._stopped = False
 
     def fetch(self, which: str) -> Iterator[tuple[str, Any]]:
@@ -118,6 +120,14 @@ class ClientLink:
         except EOFError, OSError:  # the client is gone, and the script must not catch that and go on
             os._exit(1)
         return message
+
+
+def _discard_output() -> None:
+    """What a script prints about a model of NaN would only alarm the reader of its log."""
+    sys.stderr.flush()
+    with open(os.devnull, "wb") as null:
+        for descriptor in (1, 2):
+            os.dup2(null.fileno(), descriptor)
 
 
 def _get_torch_world_size() -> int:

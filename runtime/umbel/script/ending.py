@@ -8,6 +8,9 @@ settings. Otherwise it depends on the weights that the script has at its final `
     the work of an open round       a closing round, since a `break` has come before the exchange
     any others, as if fine-tuned    they stay in the silo, and the job says so
 
+A script may instead evaluate a copy of its module, as after ``model = best``. If that copy is an earlier global model,
+it takes the module's place. Metrics of any other copy are not the job's, and are withheld.
+
 Under masks, a closing round follows any change, so that it does not tell the server which of these holds.
 
 If the closing round makes a model that the script has validated before, and the script reports nothing new, the silo
@@ -20,17 +23,21 @@ import sys
 from abc import abstractmethod
 from collections.abc import Callable, Mapping
 from enum import Enum, auto
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from umbel.common.contracts import failure_codes
 from umbel.common.contracts.closing_round import ClosingUpdate
 from umbel.script.client_link import ClientLink
 from umbel.script.errors import FrozenChanged, ScriptError
 from umbel.script.messages import Nothing, Trained, Validated
+from umbel.script.model import ScriptModel
 from umbel.script.reported_values import convert_to_floats
 from umbel.script.run import Epoch, ScriptRound, ScriptRun, Stage, Work
 from umbel.sdk.api import Unsupported, WrongResult
 from umbel.sdk.reported_metrics import ScriptMetrics
+
+if TYPE_CHECKING:
+    from umbel.script.evaluated_copies import EvaluatedCopies
 
 # Why a `report` after the loop cannot publish a value.
 NOT_PUBLISHED = {
@@ -42,6 +49,8 @@ NOT_PUBLISHED = {
     "same closing": "the closing round has sent unchanged weights, so published metrics keep their values; give the "
     "results of a test set new names in spec.metrics, as in {name: test_loss, mean: true}, and restore weights with "
     "`load_state_dict`",
+    "other module": "the script has evaluated a copy of the module that `rounds` or the trainer got, with other "
+    "weights; load the final weights into that module with `load_state_dict`, and evaluate only that",
     "withheld": "the job has withheld the result; check that the examples reach spec.privacy.minCohort and "
     "minExamples, and that the call comes within spec.evaluation.timeoutSeconds",
 }
@@ -57,16 +66,22 @@ class FinalWeights(Enum):
 
 
 class EndingRun(ScriptRun):
-    """A `ScriptRun` with its end."""
+    """A `ScriptRun` with its end.
+
+    Attributes:
+        until_end: Holds the hooks that watch the code after the loop.
+    """
 
     def __init__(self, client: ClientLink) -> None:
         super().__init__(client)
+        self.until_end = contextlib.ExitStack()
         self._closes_unasked = False  # neither the script nor its trainer has asked for the closing round
         self._closed_unchanged = False  # the closing round has sent the global model back as it came
         self._closed_otherwise = False  # its model is not the one that the script has sent unasked
         self._closing_validation: Validated | None = None  # an earlier one of the closing round's model
         self._has_unsent_work = False  # the job lacks a change of the weights, or a `report`, from after the loop
         self._closes_in_handler = False  # the loop was left early, and an exception was pending at the closing round
+        self._copies: EvaluatedCopies | None = None  # once the loop of a torch module has ended
 
     @abstractmethod
     def _find_round(self, digest: bytes) -> int:
@@ -87,7 +102,9 @@ class EndingRun(ScriptRun):
         if self._change_at_break:
             raise self._change_at_break
         if self._stage is not Stage.CLOSED:
+            self._follow_evaluated_copy()
             self._close_if_due(self._classify_weights(), reports=False)
+        self.until_end.close()
         if self._stage is Stage.CLOSED and self._client.task.kind == "evaluate":
             self._answer_evaluations(self._closing_validation or Nothing())
         self._client.send(
@@ -106,6 +123,7 @@ class EndingRun(ScriptRun):
         has_left_loop = self._stage is Stage.AFTER_LOOP and (self.has_trained or self._left_with_global_model)
         if not has_left_loop or self.is_test_silo or isinstance(error, Unsupported):
             return
+        self._follow_evaluated_copy()
         final = self._classify_weights()
         if final is FinalWeights.RESTORED or self._client.task.job.has_masks:  # other weights may be unfinished
             with contextlib.suppress(Unsupported):  # the script's own error is reported
@@ -118,6 +136,46 @@ class EndingRun(ScriptRun):
 
     def _note_pending_error(self) -> None:
         self._closes_in_handler |= sys.exception() is not None and not (self.has_trained or self.is_test_silo)
+
+    # ---- copies of the module
+
+    def _leave_loop(self) -> None:
+        super()._leave_loop()
+        if self.started and self._model.weights.description.addresses is not None and self._client.task.job.has_checks:
+            from umbel.script.evaluated_copies import EvaluatedCopies  # imports torch
+
+            self._copies = self.until_end.enter_context(contextlib.closing(EvaluatedCopies(self._model.weights)))
+
+    def note_evaluated(self, module: Any) -> None:
+        """Notes a module that a trainer evaluates, which need not call its `forward`."""
+        if self._copies:
+            self._copies.note(module)
+
+    def _follow_evaluated_copy(self) -> bool:
+        """Lets a copy of an earlier global model replace the module, if the script has evaluated nothing else.
+
+        Returns:
+            Whether what the script has evaluated since its loop or its last `report` may be the job's model.
+        """
+        copies, has_module_run = self._copies.take() if self._copies else ([], True)
+        is_jobs_model = True
+        with contextlib.suppress(ScriptError):  # the script has taken the module or its copy apart
+            others = [model for model in map(self._model.with_weights, copies) if not self._is_like_module(model)]
+            earlier = [model for model in others if self._is_global(model)]
+            if earlier and len(copies) == 1 and not has_module_run and self._stage is Stage.AFTER_LOOP:
+                self._model = earlier[0]
+            elif others:
+                is_jobs_model = not earlier and (has_module_run or len(others) < len(copies))
+        return self._client.gather(is_jobs_model)[0]
+
+    def _is_like_module(self, copy: ScriptModel) -> bool:
+        if copy.digest_before_cast() == self._model.digest_before_cast():
+            return True
+        return self._stage is Stage.CLOSED and not self._closed_otherwise and copy.equals_task_model()
+
+    def _is_global(self, copy: ScriptModel) -> bool:
+        """A test silo remembers no earlier models, but its task has that of the closing round."""
+        return copy.equals_task_model() if self.is_test_silo else bool(self._find_round(copy.digest_before_cast()))
 
     # ---- the closing round
 
@@ -200,7 +258,7 @@ class EndingRun(ScriptRun):
     def _take_closing_model(self) -> None:
         """Loads the closing round's model. A script that has not asked for that round keeps any other weights."""
         is_own = self._model.was_loaded() and self._model.equals_task_model()
-        validation = self._kept.find_validation(self._model.identify()) if is_own else None
+        validation = self._history.find_validation(self._model.identify()) if is_own else None
         is_own, self._closing_validation = self._client.gather((is_own, validation))[0]
         self._closed_otherwise = self._closes_unasked and not is_own
         if not self._closed_otherwise:
@@ -228,13 +286,15 @@ class EndingRun(ScriptRun):
         """Publishes the final metrics if possible. An older pooled value is returned only for the same measurement."""
         self._reported.published |= self._client.task.published
         pooled = self._reported.find_repeated(validated)
+        is_jobs_model = self._follow_evaluated_copy()
         if self._stage is not Stage.CLOSED:
             final = self._classify_weights()
             # If the loop may still go on, only restored weights show that the script has left it.
             if self._stage is Stage.AFTER_LOOP or final is FinalWeights.RESTORED:
                 self._close_if_due(final, reports=True)
         declared = self._select_declared(validated)
-        current_names, reason = self._send_final_metrics(declared)
+        current_names, reason = self._send_final_metrics(declared) if is_jobs_model else (set(), "other module")
+        self._has_unsent_work |= not is_jobs_model
         # Once a closing round is evaluated, a task has only the values of that evaluation.
         pooled |= {name: value for name, value in self._client.task.published.items() if name in current_names}
         for name in sorted(validated.metrics.keys() - pooled.keys()):

@@ -1,6 +1,6 @@
 """The errors for a script that uses `umbel.script` wrongly."""
 
-from umbel.sdk.api import Unsuitable
+from umbel.sdk.api import Unsuitable, WrongResult
 
 TRAIN_FROZEN = (
     "To train the weight starting from this job's model, export the model with `umbel export`, and load it in the "
@@ -10,6 +10,10 @@ TRAIN_FROZEN = (
 
 class ScriptError(Unsuitable):
     """The script cannot be federated as it is written. Its silo adds the script's line to the text."""
+
+
+class CodedScriptError(WrongResult, ScriptError):
+    """A `ScriptError` with a failure code."""
 
 
 class FrozenChanged(ScriptError):

@@ -24,6 +24,7 @@ class EvaluatingRun(LoopRun):
     def rounds[T](self, items: Iterable[T], model: Any, examples: int, keep: Sequence[Any], every: int) -> Iterator[T]:
         if self.started:
             raise WrongResult(failure_codes.SECOND_LOOP)
+        self._keep = keep
         self._start(weights_of(model, send_frozen=self.send_frozen), examples)
         client = self._client
         length = length_of(items)

@@ -1,4 +1,4 @@
-"""Finds optimizers, schedulers and Opacus accountants that last from round to round, but are not in ``keep``.
+"""Finds optimizers, schedulers and Opacus accountants that last from round to round, but that no checkpoint has.
 
 A restart would reset them, and pauses and queues are restarts too. An object has to be kept once it steps in a second
 round. So one that the script makes anew in each round need not be, and neither does plain SGD with a constant rate.
@@ -8,14 +8,14 @@ is wrapped while the loop runs.
 """
 
 import contextlib
-import functools
 import importlib
 import sys
 import weakref
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from umbel.common.contracts import failure_codes
+from umbel.script.wrappers import observe_calls
 from umbel.sdk.api import WrongResult
 
 
@@ -37,6 +37,7 @@ class KeepCheck:
         self._keep = keep
         self._model = model
         self._round = 0  # counted from the start of this process
+        self._found: weakref.WeakSet[Any] = weakref.WeakSet()
         self._kept: weakref.WeakSet[Any] = weakref.WeakSet()
         self._unkept: weakref.WeakKeyDictionary[Any, Stepped] = weakref.WeakKeyDictionary()
         self._first_round_by_role: dict[str, int] = {}
@@ -50,7 +51,7 @@ class KeepCheck:
                 hooks = importlib.import_module("torch.optim.optimizer")
                 stack.enter_context(hooks.register_optimizer_step_pre_hook(lambda own, *_: self._note_step(own)))
                 for kind in _list_stepping_classes():
-                    stack.enter_context(_observe(kind, "step", self._note_method_step))
+                    stack.enter_context(observe_calls(kind, "step", before=self._note_method_step))
             yield
 
     def begin_round(self) -> None:
@@ -68,7 +69,7 @@ class KeepCheck:
         ``keep``.
         """
         recent = (own for own, stepped in self._unkept.items() if stepped.round >= self._round - 1)
-        by_role = {self.describe_role(own): own for own in recent if _has_state(own)}
+        by_role = {self.describe_role(own): own for own in recent if has_state(own)}
         return {role: own for role, own in by_role.items() if role not in self._renewed_roles}
 
     def needs_repeated_round(self) -> bool:
@@ -78,11 +79,27 @@ class KeepCheck:
     def describe_role(self, own: Any) -> str:
         """Returns a name that the object and its wrappers also have in a later process."""
         own = getattr(own, "scheduler", own)  # as in accelerate's wrapper
-        kind = "optimizer" if hasattr(own, "param_groups") else type(own).__name__
-        groups = getattr(own if kind == "optimizer" else getattr(own, "optimizer", None), "param_groups", ())
+        kind = "optimizer" if is_optimizer(own) else type(own).__name__
+        return f"{kind} {self._list_trained(own)}"
+
+    def trains_model(self, own: Any) -> bool:
+        """A gradient scaler counts too. If the model is no torch module, Umbel cannot tell, and so does any object."""
+        has_optimizer = is_optimizer(own) or hasattr(own, "optimizer")
+        return self._model is None or not has_optimizer or bool(self._list_trained(own))
+
+    def _list_trained(self, own: Any) -> list[int]:
+        """Returns the numbers of the model's parameters that an optimizer, or that of a scheduler, trains."""
+        groups = getattr(own if is_optimizer(own) else getattr(own, "optimizer", None), "param_groups", ())
         trained = {id(tensor) for group in groups for tensor in group["params"]}
         parameters = self._model.parameters() if self._model is not None else ()
-        return f"{kind} {[index for index, tensor in enumerate(parameters) if id(tensor) in trained]}"
+        return [index for index, tensor in enumerate(parameters) if id(tensor) in trained]
+
+    def add_kept(self, found: Iterable[Any]) -> None:
+        """Notes objects that are saved without ``keep``, and so are those whose states they include."""
+        self._found = weakref.WeakSet(found)
+
+    def has_stepped(self, own: Any) -> bool:
+        return own in self._unkept
 
     def _note_method_step(self, own: Any, *args: Any, **kwargs: Any) -> None:
         # A scheduler that is told the epoch has no position of its own. Only a plateau's argument is a metric.
@@ -96,11 +113,11 @@ class KeepCheck:
         earlier = self._unkept.get(own)
         if earlier and earlier.round == self._round:
             return
-        if earlier is None and self._is_saved(own):
+        if earlier is None and self.is_saved(own):
             self._kept.add(own)
             return
         rates = [float(group["lr"]) for group in getattr(own, "param_groups", ()) if group.get("lr") is not None]
-        if earlier and (_has_state(own) or rates != earlier.rates):
+        if earlier and (has_state(own) or rates != earlier.rates):
             self._error = WrongResult(failure_codes.STATE_NOT_KEPT, type(own).__name__)
             raise self._error
         self._unkept[own] = Stepped(self._round, rates)
@@ -109,15 +126,15 @@ class KeepCheck:
             if self._first_round_by_role.setdefault(role, self._round) < self._round:
                 self._renewed_roles.add(role)
 
-    def _is_saved(self, own: Any) -> bool:
-        """Whether it is in ``keep``, or a kept object's state includes its own, as that of a wrapper does."""
-        saved = list(self._keep)
-        if not any(kept is own for kept in saved) and self.describe_role(own) not in self._renewed_roles:
-            with _observe(type(own), "state_dict", lambda asked, *_, **__: saved.append(asked)):
-                for kept in self._keep:
+    def is_saved(self, own: Any) -> bool:
+        """Whether it is kept, or a kept object's state includes its own, as that of a wrapper does."""
+        saved = [*self._keep, *self._found]
+        if not contains(saved, own) and self.describe_role(own) not in self._renewed_roles:
+            with observe_calls(type(own), "state_dict", before=lambda asked, *_, **__: saved.append(asked)):
+                for kept in list(saved):
                     if hasattr(kept, "state_dict"):
                         kept.state_dict()
-        return any(kept is own for kept in saved)
+        return contains(saved, own)
 
 
 def _list_stepping_classes() -> list[type]:
@@ -133,31 +150,23 @@ def _list_stepping_classes() -> list[type]:
     return [kind for kind in dict.fromkeys(classes) if "step" in vars(kind)]
 
 
-def _has_state(own: Any) -> bool:
+def is_optimizer(own: Any) -> bool:
+    return hasattr(own, "param_groups")
+
+
+def is_scheduler(own: Any) -> bool:
+    return hasattr(own, "get_last_lr")
+
+
+def contains(objects: Iterable[Any], own: Any) -> bool:
+    """Compares by identity, which arrays and dicts need."""
+    return any(other is own for other in objects)
+
+
+def has_state(own: Any) -> bool:
     """Whether a restart would change the object. ``initial_lr`` shows that a scheduler sets an optimizer's rate."""
-    if not hasattr(own, "param_groups"):
+    if not is_optimizer(own):
         return True
     entries = (entry.values() if isinstance(entry, dict) else [entry] for entry in own.state.values())
     has_values = any(value is not None for values in entries for value in values)
     return has_values or any("initial_lr" in group for group in own.param_groups)
-
-
-@contextlib.contextmanager
-def _observe(kind: type, name: str, before: Callable[..., object]) -> Iterator[None]:
-    """Calls ``before`` with the arguments of each call of a class's method."""
-    method = getattr(kind, name)
-    is_inherited = name not in vars(kind)
-
-    @functools.wraps(method)
-    def observed(*args: Any, **kwargs: Any) -> Any:
-        before(*args, **kwargs)
-        return method(*args, **kwargs)
-
-    setattr(kind, name, observed)
-    try:
-        yield
-    finally:
-        if is_inherited:
-            delattr(kind, name)
-        else:
-            setattr(kind, name, method)

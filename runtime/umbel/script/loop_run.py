@@ -61,16 +61,21 @@ class LoopRun(EndingRun):
         self._pending_restore: PendingRestore | None = None
         self._top_checkpoint: Path | None = None  # a checkpoint from which the next round can begin
         self._body_has_ended = False  # the body of the script's loop has run to its end for the current item
+        self._rounds_before_restart: set[int] = set()  # whose metrics only an earlier process has seen
 
     def rounds[T](self, items: Iterable[T], model: Any, examples: int, keep: Sequence[Any], every: int) -> Iterator[T]:
         if self.started:
             raise WrongResult(failure_codes.SECOND_LOOP)
         weights = weights_of(model, send_frozen=self.send_frozen)
-        self._kept = KeptObjects(keep, weights.model)
+        self._keep = keep
+        self._kept = KeptObjects(keep, weights.model, history=self._history, made=self.made.list_steppers())
         weights.check_optimizers(keep)
         length = length_of(items)
         self.planned_rounds = None if length is None else math.ceil(length / every)
         self._start(weights, examples)
+        self._kept.found.agree(self._client.gather)
+        if self._client.task.job.has_checks:
+            weights.check_optimizers(self._kept.found.list_saved_here())
         self._length = length or math.inf
         numbered = enumerate(items)
         if self._client.task.saved:
@@ -171,6 +176,8 @@ class LoopRun(EndingRun):
 
     def _prepare_checkpoint(self, current: ScriptRound, *, paused: bool) -> tuple[Checkpoint, Callable[[], None]]:
         self._kept.check.raise_if_failed()
+        if self._client.task.job.has_checks:
+            self._model.weights.check_optimizers(self._kept.found.list_outside_with_state())
         position = LoopPosition(self._item, self._last_of_round, paused, self._stage is Stage.CLOSED, self._length)
         folder = new_folder(self._client.checkpoints)
         # Without a further round, a resumed loop would be empty, and the code after it would lack its variables.
@@ -205,7 +212,7 @@ class LoopRun(EndingRun):
         self._notice("resumed")
         if position.closing:
             self._closed_before_restart = True
-            self._kept.restore(checkpoint, self._client)
+            self._restore(checkpoint)
             self._model.load()  # for the code after the loop, which runs again
             return
         self._last_of_round = position.last
@@ -213,7 +220,7 @@ class LoopRun(EndingRun):
         for _ in itertools.islice(numbered, next_item):
             pass
         if saved.at_top:
-            self._kept.restore(checkpoint, self._client)
+            self._restore(checkpoint)
         else:
             # The item's round is committed, so the script only passes through it, and nothing is sent.
             self._pending_restore = PendingRestore(checkpoint, position.paused)
@@ -223,19 +230,45 @@ class LoopRun(EndingRun):
     def _end_round(self, current: ScriptRound, metrics: Mapping[str, float]) -> None:
         self._restore_if_pending()
         super()._end_round(current, metrics)
-        self._kept.model_digests[self._loaded_round] = self._model.loaded_digest
+        self._history.note("model_digests", self._loaded_round, self._model.loaded_digest)
+
+    def report(self, examples: int, metrics: Mapping[str, Any]) -> dict[str, float]:
+        number = self._loaded_round
+        ends_round = self._stage is Stage.IN_LOOP and self._epoch is Epoch.EXCHANGED
+        pooled = super().report(examples, metrics)
+        if ends_round:
+            self._history.note("pooled", number, pooled)
+            self._rounds_before_restart.discard(number)
+        return pooled
 
     def _find_round(self, digest: bytes) -> int:
-        return max((number for number, known in self._kept.model_digests.items() if known == digest), default=0)
+        return self._history.find_round(digest)
 
     def _describe_closing(self) -> ClosingUpdate:
         restored = self._find_round(self._model.identify())
+        self._check_best_was_kept(restored)
         # Weights that the script passes to `exchange` itself may be meant to differ between the silos.
         return ClosingUpdate(best_round=restored) if self._closes_unasked else ClosingUpdate(restored_round=restored)
 
+    def _check_best_was_kept(self, restored: int) -> None:
+        """Raises WrongResult if the script has gone back to this round only because a restart has reset its best."""
+        job = self._client.task.job
+        chosen = self._history.pooled.get(restored, {})
+        may_have_forgotten = job.has_checks and restored not in self._rounds_before_restart
+        if not (may_have_forgotten and chosen and chosen.keys() <= job.directions.keys()) or self._kept.may_hold_best:
+            return
+        for number in sorted(self._rounds_before_restart):
+            earlier = self._history.pooled[number]
+            if all((earlier.get(name, math.nan) - value) * job.directions[name] > 0 for name, value in chosen.items()):
+                raise WrongResult(failure_codes.BEST_MODEL_FORGOTTEN, f"round {number} beats round {restored}")
+
+    def _restore(self, checkpoint: Path) -> None:
+        self._kept.restore(checkpoint, self._client)
+        self._rounds_before_restart = {number for number in self._history.pooled if number <= self._loaded_round}
+
     def _restore_if_pending(self) -> None:
         if self._pending_restore:
-            self._kept.restore(self._pending_restore.checkpoint, self._client)
+            self._restore(self._pending_restore.checkpoint)
             self._pending_restore = None
 
 

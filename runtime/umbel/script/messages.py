@@ -48,6 +48,9 @@ class JobConstants:
         has_masks: The job has secure aggregation.
         keeps_best: The job has spec.model.keep.
         secret: What the script mixes into the default generators when it enters its loop; 0 for nothing.
+        salt: What a simulated script mixes in at that point, in place of a secret.
+        directions: For each metric that has one, 1 if higher values are better, and -1 if lower ones are.
+        has_checks: The job began under 0.12 or later, so the checks of that release apply.
     """
 
     metrics: Collection[str] = ()
@@ -56,6 +59,9 @@ class JobConstants:
     has_masks: bool = False
     keeps_best: bool = False
     secret: int = field(default=0, repr=False)
+    salt: int = 0
+    directions: Mapping[str, int] = field(default_factory=dict)
+    has_checks: bool = True
 
 
 @dataclass(frozen=True)
@@ -79,6 +85,7 @@ class ScriptTask:
         plain_mean: The next model is the mean of the weights that the silos send, as a closing round needs.
         may_close: A ``finish`` task takes a closing update.
         wants_top: The client has a use for `TopReached`.
+        probes: The task is part of a probe, so the script prints and saves nothing, and never gets past its loop.
     """
 
     kind: Literal["initial", "train", "evaluate", "finish"]
@@ -101,6 +108,7 @@ class ScriptTask:
     plain_mean: bool = False
     may_close: bool = False
     wants_top: bool = False
+    probes: bool = False
 
 
 class RankPlace(NamedTuple):
@@ -140,6 +148,39 @@ class ModelDescription(NamedTuple):
     sent_frozen: Collection[str] = ()
 
 
+class ClassFolder(NamedTuple):
+    """A dataset that has numbered the folders in ``root``, in the order of ``classes``."""
+
+    root: str
+    classes: Sequence[str]
+
+
+class Fitted(NamedTuple):
+    """What a scaler or an encoder has learned in one call of `fit`.
+
+    Attributes:
+        kind: Its class in scikit-learn.
+        values: A scaler's arrays.
+        labels: For each of an encoder's columns, the labels in the order of their numbers.
+    """
+
+    kind: str
+    values: Sequence[Any] = ()
+    labels: Sequence[Sequence[str]] = ()
+
+
+class DataUse(NamedTuple):
+    """What a script has derived from its data before its loop. It stays in the silo.
+
+    Attributes:
+        reads_names: Whether it has called `umbel.script.data`.
+    """
+
+    class_folders: Sequence[ClassFolder] = ()
+    fits: Sequence[Fitted] = ()
+    reads_names: bool = False
+
+
 class LoopReached(NamedTuple):
     """Reports that the script has reached its loop.
 
@@ -162,6 +203,11 @@ class LoopReached(NamedTuple):
     reported: Validated | None = None  # by a script that has no loop and calls only `report`
     rounds: int | None = 0
     noise: str = ""
+    data_use: DataUse = DataUse()
+
+    @property
+    def has_own_loop(self) -> bool:
+        return not self.has_trainer and self.reported is None
 
 
 class TopReached(NamedTuple):

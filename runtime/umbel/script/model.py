@@ -1,14 +1,16 @@
 """Compares a script's weights with the job's models, and loads these."""
 
+import copy
 from typing import Any
 
 import ml_dtypes
 import numpy as np
 
-from umbel.script.casts import HALF_TYPES, take_fingerprint
+from umbel.script.casts import HALF_TYPES, Fingerprint, take_fingerprint
 from umbel.script.client_link import ClientLink
 from umbel.script.messages import MODEL
 from umbel.script.replaced_buffers import ReplacedTensors
+from umbel.script.round_history import RoundHistory
 from umbel.script.weights import Named, Weights
 from umbel.tensors.layout import is_float
 
@@ -20,14 +22,14 @@ class ScriptModel:
     """The script's weights, and which of the job's models was last written into them.
 
     Args:
-        digests_before_cast: See `KeptObjects`. `load` adds to it.
+        history: `load` adds to its ``digests_before_cast``.
     """
 
-    def __init__(self, weights: Weights, client: ClientLink, digests_before_cast: dict[bytes, bytes]) -> None:
+    def __init__(self, weights: Weights, client: ClientLink, history: RoundHistory) -> None:
         self.weights = weights
         self.replaced = ReplacedTensors(weights)
         self._client = client
-        self._digests_before_cast = digests_before_cast
+        self._history = history
         self._task_digest = b""
         self.loaded_digest = b""  # of the weights after `load`; not the task's if the script has other dtypes
 
@@ -47,13 +49,28 @@ class ScriptModel:
         loaded = take_fingerprint(self.weights.get())
         self.loaded_digest = loaded.digest
         if not self.weights.narrowed:
-            self._digests_before_cast |= {loaded.digest_sample(dtype): loaded.digest for dtype in HALF_TYPES}
+            for dtype in HALF_TYPES:
+                self._history.note("digests_before_cast", loaded.digest_sample(dtype), loaded.digest)
+
+    def with_weights(self, weights: Weights) -> ScriptModel:
+        """Returns the same for a copy of the script's model."""
+        other = copy.copy(self)
+        other.weights = weights
+        return other
 
     def identify(self) -> bytes:
         """Returns the weights' digest. For an earlier global model in half precision, returns that model's digest."""
         current = take_fingerprint(self.weights.get())
-        original = self._digests_before_cast.get(current.digest_sample()) if self.weights.narrowed else None
+        original = self._find_original(current)
         return original if original and original != self.loaded_digest else current.digest
+
+    def digest_before_cast(self) -> bytes:
+        """Like `identify`, but also for the model that was loaded last."""
+        current = take_fingerprint(self.weights.get())
+        return self._find_original(current) or current.digest
+
+    def _find_original(self, current: Fingerprint) -> bytes | None:
+        return self._history.digests_before_cast.get(current.digest_sample()) if self.weights.narrowed else None
 
     def was_loaded(self) -> bool:
         return bool(self._task_digest)
@@ -65,9 +82,11 @@ class ScriptModel:
     def differs_in_parameters(self) -> bool:
         """Whether a weight is not the task's. Buffers do not count, since a forward pass alone changes them."""
         differs = False  # the client sends all tensors, so none may be left unread
+        read = self.weights.make_reader()
+        buffers = set(self.weights.description.buffers)
         for name, received in self._client.fetch(MODEL):
-            if name not in self.weights.description.buffers:
-                ((_, array),) = self.weights.get([name])
+            if name not in buffers:
+                array = read(name)
                 differs |= not np.array_equal(array, received.astype(array.dtype))
         return differs
 
@@ -78,9 +97,9 @@ class ScriptModel:
     def equals_task_model(self) -> bool:
         """Whether the weights are the task's, except for the rounding of a mean of equal weights."""
         equal = True  # the client sends all tensors, so none may be left unread
+        read = self.weights.make_reader()
         for name, received in self._client.fetch(MODEL):
-            ((_, array),) = self.weights.get([name])
-            equal = equal and _are_close(array, received)
+            equal = equal and _are_close(read(name), received)
         return equal
 
 

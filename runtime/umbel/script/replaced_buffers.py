@@ -9,13 +9,13 @@ test tells it from a statistic of the data for certain, so the script has to see
 All is decided before the first update, so no round is committed with such a constant, and a restart loses nothing.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Any
 
 import numpy as np
 
 from umbel.common.contracts import failure_codes
-from umbel.script.weights import Named, Weights
+from umbel.script.weights import Named, Weights, digest_of
 from umbel.sdk.api import WrongResult
 from umbel.tensors.layout import matches
 
@@ -36,14 +36,18 @@ class ReplacedTensors:
         """Yields the arrays of the initial model, and compares each just before it is overwritten."""
         weights = self._weights
         candidates = {*weights.find_plain_buffers(), *weights.find_possible_constants()} - {*weights.own_names}
+        read = weights.make_reader()
         for name, received in arrays:
             is_compared = name in candidates and not matches(name, local_parameters)
-            if is_compared and _differ(dict(weights.get([name]))[name], received):
+            if is_compared and _differ(read(name), received):
                 self._names.append(name)
             yield name, received
 
     def note_loaded(self) -> None:
-        self._digests = {name: self._weights.digest([name]) for name in self._names}
+        self._digests = self._digest_each(self._names)
+
+    def _digest_each(self, names: Collection[str]) -> dict[str, bytes]:
+        return {name: digest_of([(name, array)]) for name, array in self._weights.get(names)} if names else {}
 
     def check(self) -> None:
         """Call it before an update is sent.
@@ -51,7 +55,7 @@ class ReplacedTensors:
         Raises:
             WrongResult: The training has left a replaced tensor as it is.
         """
-        constants = [name for name, digest in self._digests.items() if self._weights.digest([name]) == digest]
+        constants = [name for name, digest in self._digest_each(self._digests).items() if digest == self._digests[name]]
         if constants:
             more = f" and {len(constants) - MAX_NAMES} more" if len(constants) > MAX_NAMES else ""
             raise WrongResult(failure_codes.CONSTANT_REPLACED, ", ".join(map(repr, constants[:MAX_NAMES])) + more)

@@ -20,6 +20,7 @@ from the script's own loop, `TrainerRun` from a trainer's callbacks, and `Evalua
 
 import contextlib
 import math
+import os
 import traceback
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -35,9 +36,11 @@ from umbel.frameworks.common.model_settings import read_settings
 from umbel.script.checkpoint import KeptObjects
 from umbel.script.client_link import ClientLink
 from umbel.script.errors import FrozenChanged, ScriptError
+from umbel.script.made_objects import MadeObjects
 from umbel.script.messages import CORRECTION, Checkpoint, LoopReached, Nothing, TopReached, Trained, Validated
 from umbel.script.model import ScriptModel
 from umbel.script.reported_values import ReportedValues, convert_to_floats
+from umbel.script.round_history import RoundHistory
 from umbel.script.weights import Weights
 from umbel.sdk.api import WrongResult
 from umbel.sdk.seeding import mix_secret
@@ -122,6 +125,7 @@ class ScriptRun(ABC):
             known in advance.
         send_frozen: The argument of `rounds` or `attach`.
         planned_rounds: See `LoopReached.rounds`. It has to be set before the start.
+        made: What the script has made before its loop.
     """
 
     is_test_silo = False  # the silo has the role Evaluate
@@ -134,8 +138,11 @@ class ScriptRun(ABC):
         self.closes_by = ""
         self.send_frozen = True
         self.planned_rounds: int | None = 0
+        self.made = MadeObjects()
         self._client = client
-        self._kept = KeptObjects(())
+        self._history = RoundHistory()
+        self._keep: Sequence[Any] = ()
+        self._kept = KeptObjects((), history=self._history)
         self._stage = Stage.BEFORE_LOOP
         self._epoch = Epoch.TRAINING
         self._round: ScriptRound | None = None
@@ -183,7 +190,7 @@ class ScriptRun(ABC):
         """Describes the model to the client, and waits for the first task of the job."""
         client = self._client
         self.started = True
-        self._model = ScriptModel(weights, client, self._kept.digests_before_cast)
+        self._model = ScriptModel(weights, client, self._history)
         description = weights.description
         digests = weights.record_frozen()
         place = place_in(traceback.extract_stack())
@@ -201,6 +208,7 @@ class ScriptRun(ABC):
                 reported=reported,
                 rounds=self.planned_rounds,
                 noise=self._describe_noise(),
+                data_use=self.made.describe_data_use(self._keep),
             )
         )
         if client.task.use_model:
@@ -210,7 +218,7 @@ class ScriptRun(ABC):
         while client.task.kind == "initial":
             client.answer(Nothing(), weights.get(client.task.names or description.shapes))
         weights.keep_own_values(client.task.job.local_parameters)
-        mix_secret(client.task.job.secret)
+        mix_secret(client.task.job.secret or client.task.job.salt)
         if client.task.kind != "finish" and 0 < client.task.rounds < (self.planned_rounds or 0):
             client.remark("low cap", LOW_CAP.format(self.planned_rounds, client.task.rounds))
 
@@ -232,9 +240,14 @@ class ScriptRun(ABC):
                 self._left_with_global_model = self._round is None and not self._model.has_changed()
             raise
         finally:
+            if self._client.task.probes:  # the code after the loop might publish the probe's weights
+                os._exit(1)
             self._optimizer_hooks.close()
             if self._stage is Stage.IN_LOOP:
-                self._stage = Stage.AFTER_LOOP
+                self._leave_loop()
+
+    def _leave_loop(self) -> None:
+        self._stage = Stage.AFTER_LOOP
 
     def _check_frozen_at_break(self) -> None:
         """Compares all frozen values before the script can cast its model or take it apart.
@@ -334,6 +347,8 @@ class ScriptRun(ABC):
         planned = current.planned if paused else current.done
         self._model.replaced.check()
         checkpoint, save = self._prepare_checkpoint(current, paused=paused)
+        if self._client.task.probes:
+            save = _save_nothing
         trained = Trained(
             metrics=metrics,
             done=current.done,
@@ -413,7 +428,7 @@ class ScriptRun(ABC):
 
     def send_validation(self, validated: Validated) -> None:
         """Answers the evaluation of the loaded model, and remembers the answer."""
-        self._kept.note_validation(self._model.loaded_digest, validated)
+        self._history.note_validation(self._model.loaded_digest, validated)
         self._reported.note_sent(validated)
         self._reported.published |= self._client.task.published
         self._epoch = Epoch.REPORTED
@@ -484,3 +499,7 @@ class ScriptRun(ABC):
 
     def _notice(self, about: str) -> None:
         self._client.remark(about, NOTICES[about])
+
+
+def _save_nothing() -> None:
+    pass

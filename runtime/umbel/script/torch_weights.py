@@ -1,18 +1,20 @@
 """The weights of a script's torch module. Using this module imports torch."""
 
 import contextlib
-from collections.abc import Collection, Iterable, Iterator, Sequence
+import copy
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 import torch
 
+from umbel.common.contracts import failure_codes
 from umbel.frameworks.torch.loss_weights import compare_with_checkpoint, find_loss_weights, select_kept
 from umbel.frameworks.torch.optimizer_steps import OptimizerSteps
 from umbel.frameworks.torch.tensors import as_received, as_sent, group_tied_names, refuse_sharded, unwrapped_state_dict
-from umbel.script.errors import FrozenChanged, ScriptError
+from umbel.script.errors import CodedScriptError, FrozenChanged, ScriptError
 from umbel.script.frozen_check import WeightSample, sample_index
 from umbel.script.messages import ModelDescription, ScriptTask
-from umbel.script.weights import Named, Weights
+from umbel.script.weights import Named, Reader, Weights
 from umbel.sdk.context import Context, call_of
 from umbel.sdk.reported_metrics import Remark
 
@@ -34,7 +36,10 @@ class TorchWeights(Weights):
             module = module.module
         self._module = module
         self.model = module
-        tensors = {name: tensor for name, tensor in unwrapped_state_dict(module).items() if _is_finite(tensor)}
+        tensors = unwrapped_state_dict(module)
+        for name in (name for name, tensor in tensors.items() if tensor.layout != torch.strided):
+            raise CodedScriptError(failure_codes.SPARSE_TENSOR, repr(name))
+        tensors = {name: tensor for name, tensor in tensors.items() if _is_finite(tensor)}
         self._initial_tensors = tensors
         self._loss_weights = find_loss_weights(module, tensors)
         self._received: dict[str, torch.Tensor] = {}  # the job's values of the tensors in `own_names`
@@ -51,6 +56,11 @@ class TorchWeights(Weights):
             send_frozen=send_frozen,
             sent_frozen=untrained - frozen,
         )
+
+    def resize(self, shapes: Mapping[str, tuple[int, ...]]) -> None:
+        for name, tensor in self._find_tensors().items():
+            if name in shapes and shapes[name] != _get_sent_shape(tensor):
+                tensor.data = tensor.new_zeros(shapes[name][: tensor.dim()] if tensor.is_complex() else shapes[name])
 
     def keep_own_values(self, local_parameters: Sequence[str]) -> None:
         self.own_names = select_kept(self._loss_weights, local_parameters)
@@ -85,9 +95,30 @@ class TorchWeights(Weights):
                 raise ScriptError(f"{name!r} is trained, but is not in the job's model; set it up before `rounds`")
         return tensors
 
-    def _get(self, names: Collection[str]) -> Named:
-        tensors = self._find_tensors()
-        return ((name, as_sent(self._received.get(name, tensors[name]))) for name in names)
+    def _make_reader(self) -> Reader:
+        tensors = self._find_tensors() | self._received
+
+        def read(name: str) -> Any:
+            tensor = tensors[name]
+            # torch never again resizes memory that NumPy has viewed, but a layer may resize its buffer.
+            return as_sent(tensor.clone() if name in self.description.buffers and tensor.is_cpu else tensor)
+
+        return read
+
+    def describe_copy(self, module: torch.nn.Module) -> TorchWeights | None:
+        """Returns the same weights of another module, or None if that has other tensors."""
+        tensors = unwrapped_state_dict(module)
+        if any(name not in tensors or tensors[name].shape != own.shape for name, own in self._initial_tensors.items()):
+            return None
+        if len(tensors) != len(unwrapped_state_dict(self._module)):
+            return None
+        other = copy.copy(self)
+        other._module = module  # noqa: SLF001
+        other._initial_tensors = {name: tensors[name] for name in self._initial_tensors}  # noqa: SLF001
+        return other
+
+    def shares_tensors(self, other: TorchWeights) -> bool:
+        return all(tensor is other._initial_tensors[name] for name, tensor in self._initial_tensors.items())
 
     def _probe(self, names: Collection[str]) -> Iterator[tuple[str, WeightSample]]:
         tensors = self._find_tensors()
@@ -110,11 +141,10 @@ class TorchWeights(Weights):
         parameters = set(self._module.parameters())
         for tensor in _iter_optimized_tensors(objects):
             if tensor.requires_grad and tensor not in parameters:
-                raise ScriptError(
-                    f"an optimizer trains a tensor of shape {tuple(tensor.shape)} outside the model, such as the head "
-                    "of a loss, which would differ between the silos; make its module an attribute of the model (of "
-                    "its first layer, if the model is a Sequential or a SentenceTransformer), and list it in "
-                    "spec.model.localParameters if it should stay in the silo"
+                raise CodedScriptError(
+                    failure_codes.PARAMETER_OUTSIDE_MODEL,
+                    f"one of shape {tuple(tensor.shape)}; put two networks into one ModuleDict, and the head of a loss "
+                    "into an attribute of the model, or of its first layer if it is a Sequential",
                 )
 
     def watch(self, task: ScriptTask, correction: Named, until: contextlib.ExitStack) -> None:

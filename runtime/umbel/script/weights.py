@@ -3,13 +3,14 @@
 import contextlib
 import sys
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Iterable, Iterator, Mapping, MutableMapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, MutableMapping, Sequence
 from typing import Any
 
 import numpy as np
 import xxhash
 
-from umbel.script.errors import ScriptError
+from umbel.common.contracts import failure_codes
+from umbel.script.errors import CodedScriptError, ScriptError
 from umbel.script.frozen_check import FrozenCheck, WeightSample
 from umbel.script.messages import ModelDescription, ScriptTask
 from umbel.sdk.reported_metrics import Remark
@@ -17,6 +18,7 @@ from umbel.tensors import frozen
 from umbel.tensors.layout import is_float
 
 Named = Iterable[tuple[str, Any]]  # NumPy arrays with their names
+Reader = Callable[[str], Any]  # returns the NumPy array of this name
 
 
 def digest_of(arrays: Named) -> bytes:
@@ -38,7 +40,12 @@ class Weights(ABC):
     _frozen_check: FrozenCheck | None = None  # with send_frozen=False, after `record_frozen`
 
     @abstractmethod
-    def _get(self, names: Collection[str]) -> Named: ...
+    def _make_reader(self) -> Reader:
+        """Finds the model's current tensors, which takes time with their number."""
+
+    def _get(self, names: Collection[str]) -> Named:
+        read = self._make_reader()
+        return ((name, read(name)) for name in names)
 
     @abstractmethod
     def _set(self, arrays: Named) -> None: ...
@@ -75,18 +82,27 @@ class Weights(ABC):
         """Yields these tensors, or else those of the job's model. Raises ScriptError if one no longer fits it."""
         if not names:
             self.check_frozen()
-        for name, array in self._get(names or self._dtypes):
-            first = self.description.shapes[name]
-            if array.shape != first:
-                raise ScriptError(f"{name!r} has changed its shape from {first} to {array.shape}; keep the first shape")
-            dtype = self._dtypes.get(name, array.dtype)
-            if is_float(array.dtype) != is_float(dtype):
-                remedy = "use one dtype from the start, for example 0.0 instead of 0"
-                raise ScriptError(f"{name!r} is {array.dtype}, but {dtype} in the job's model; {remedy}")
-            loses_precision = is_float(dtype) and array.itemsize == 2 and dtype.itemsize > 2
-            if loses_precision and name not in self.description.buffers:
-                self.narrowed = self.narrowed or name
-            yield name, array
+        read = self.make_reader()
+        for name in names or self._dtypes:
+            yield name, read(name)
+
+    def make_reader(self) -> Reader:
+        """Returns a function that does the same as `get` for one tensor, until the script goes on."""
+        read = self._make_reader()
+        return lambda name: self._check_fit(name, read(name))
+
+    def _check_fit(self, name: str, array: Any) -> Any:
+        first = self.description.shapes[name]
+        if array.shape != first:
+            raise CodedScriptError(failure_codes.SHAPE_CHANGED, f"{name!r}, from {first} to {array.shape}")
+        dtype = self._dtypes.get(name, array.dtype)
+        if is_float(array.dtype) != is_float(dtype):
+            remedy = "use one dtype from the start, for example 0.0 instead of 0"
+            raise ScriptError(f"{name!r} is {array.dtype}, but {dtype} in the job's model; {remedy}")
+        loses_precision = is_float(dtype) and array.itemsize == 2 and dtype.itemsize > 2
+        if loses_precision and name not in self.description.buffers:
+            self.narrowed = self.narrowed or name
+        return array
 
     def set(self, arrays: Named) -> None:
         """Writes the job's model into the tensors, and remembers its names and dtypes."""
@@ -103,6 +119,9 @@ class Weights(ABC):
 
     def digest(self, names: Collection[str] = ()) -> bytes:
         return digest_of(self.get(names))
+
+    def resize(self, shapes: Mapping[str, tuple[int, ...]]) -> None:  # noqa: B027  # only torch's can be resized
+        """Gives these tensors other shapes and arbitrary values, for an export."""
 
     def keep_own_values(self, local_parameters: Sequence[str]) -> None:  # noqa: B027  # only torch has such tensors
         """Chooses `own_names`. Call it before the first `set`."""
@@ -123,7 +142,7 @@ class Weights(ABC):
         """Checks that the optimizers among these objects train only tensors of the model.
 
         Raises:
-            ScriptError: An optimizer trains a tensor that the model lacks.
+            WrongResult: An optimizer trains a tensor that the model lacks.
         """
 
     def watch(self, task: ScriptTask, correction: Named, until: contextlib.ExitStack) -> None:
@@ -160,12 +179,12 @@ class TreeWeights(Weights):
             )
         return dict(self._tree)
 
-    def _get(self, names: Collection[str]) -> Named:
+    def _make_reader(self) -> Reader:
         leaves = self._flatten()
         changed = leaves.keys() ^ self.description.shapes.keys()
         if changed:
             raise ScriptError(f"the model has gained or lost {min(changed)!r}; create all its arrays before `rounds`")
-        return ((name, np.asarray(leaves[name])) for name in names)
+        return lambda name: np.asarray(leaves[name])
 
     def _set(self, arrays: Named) -> None:
         leaves = self._flatten()

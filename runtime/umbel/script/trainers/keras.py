@@ -24,7 +24,7 @@ from umbel.script.frozen_check import WeightSample, sample_index
 from umbel.script.messages import ModelDescription
 from umbel.script.trainers.keras_order import KerasOrder
 from umbel.script.trainers.run import TrainerRun
-from umbel.script.weights import Named, Weights
+from umbel.script.weights import Named, Reader, Weights
 
 MONITORING_CALLBACKS = (
     keras.callbacks.EarlyStopping,
@@ -248,9 +248,9 @@ class KerasWeights(Weights):
         """Writes back the values that `fit` holds outside the variables under JAX. Reading ``model`` does that."""
         self._callback.model  # noqa: B018
 
-    def _get(self, names: Collection[str]) -> Named:
+    def _make_reader(self) -> Reader:
         self._sync_variables()
-        return ((name, _to_numpy(self._variables[name])) for name in names)
+        return lambda name: _to_numpy(self._variables[name])
 
     def _probe(self, names: Collection[str]) -> Iterator[tuple[str, WeightSample]]:
         self._sync_variables()

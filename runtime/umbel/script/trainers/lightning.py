@@ -20,7 +20,12 @@ from umbel.frameworks.common.pooled_logs import capture_pooled_metrics
 from umbel.script.checkpoint import default_generator_states, restore_default_generators
 from umbel.script.errors import ScriptError
 from umbel.script.torch_weights import TorchWeights
-from umbel.script.trainers.lightning_ending import keep_best_scores, list_best_paths, watch_validate
+from umbel.script.trainers.lightning_ending import (
+    keep_best_scores,
+    list_best_paths,
+    watch_evaluated_modules,
+    watch_validate,
+)
 from umbel.script.trainers.run import UNEQUAL_ROUNDS, TrainerRun
 from umbel.sdk.loaders import length_of
 
@@ -79,10 +84,12 @@ def run_training(
     try:
         if run.is_test_silo:
             _evaluate_each_model(run, trainer, call.arguments)
+            watch_evaluated_modules(run, lightning.Trainer)
         else:
             if run.resumed:
                 call.arguments.update(ckpt_path=run.resumed, weights_only=False)
             fit(*call.args, **call.kwargs)
+            watch_evaluated_modules(run, lightning.Trainer)
             watch_validate(run, trainer, call.arguments, type("UmbelFinal", (LightningFinalValidation, base), {})(run))
     finally:
         trainer.callbacks.remove(callback)

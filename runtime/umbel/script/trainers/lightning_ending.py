@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from umbel.script.trainers.run import TrainerRun
+from umbel.script.wrappers import observe_calls
 
 
 def list_best_paths(trainer: Any) -> list[str]:
@@ -56,6 +57,18 @@ def watch_validate(run: TrainerRun, trainer: Any, fit_arguments: Mapping[str, An
             trainer.callbacks.remove(callback)
 
     trainer.validate = validate_and_report
+
+
+def watch_evaluated_modules(run: TrainerRun, trainer_class: type) -> None:
+    """Tells the run which module any later trainer evaluates, such as one from `load_from_checkpoint`."""
+
+    def note(trainer: Any, model: Any = None, *_: Any, **__: Any) -> None:
+        module = trainer.lightning_module if model is None else model
+        if module is not None:
+            run.note_evaluated(module)
+
+    for method in ("test", "validate", "predict"):
+        run.until_end.enter_context(observe_calls(trainer_class, method, before=note))
 
 
 def _first_given(*values: Any) -> Any:

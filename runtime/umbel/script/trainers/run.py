@@ -208,7 +208,7 @@ class TrainerRun(EndingRun):
         Args:
             monitored: The metrics on which the trainer bases decisions.
         """
-        self._kept = KeptObjects([*self._keep, *keep])
+        self._kept = KeptObjects([*self._keep, *keep], history=self._history)
         weights.check_optimizers(self._keep)
         self._start(weights, examples, has_trainer=True)
         self.monitored = list(monitored)
