@@ -7,6 +7,7 @@ explanation goes to the silo's own log. The server is told that the silo decline
 import errno
 import json
 import logging
+import math
 from bdb import BdbQuit
 from collections.abc import Callable
 from dataclasses import dataclass, replace
@@ -188,6 +189,9 @@ class CheckedClient(Caller):
         self._remove_old_checkpoints(task)
         self._stopped = stopped
         self._task = task
+        if task.probes:
+            loss = self._code.probe(*self.make_arguments(self._batch(task, state), 0, self.make_counter(1.0)))
+            return EvaluationReply(1, {"loss": loss} if math.isfinite(loss) else {})
         if self.files is not None and self.files.is_lost(task):
             self.remark(self._info.silo, notices.MODEL, LOST, LOST)
         result, state = self._attempt(task, state, dropped)

@@ -3,6 +3,7 @@
 `umbel.client.loader` returns a `JobCode`, and each caller asks it for the role that the caller needs.
 """
 
+import math
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -49,6 +50,7 @@ class SiloSetup:
         state: The silo's state directory.
         gpu_ranks: See `UserProcess`.
         dp_sgd: Set if the job has differential privacy.
+        checks_script: See `JoinedJob`.
     """
 
     silo: str
@@ -57,6 +59,7 @@ class SiloSetup:
     gpu_ranks: int = 1
     shared: SharedModel | None = None
     dp_sgd: DpSgd | None = None
+    checks_script: bool = False
 
 
 @dataclass(frozen=True)
@@ -110,6 +113,11 @@ class ModelMaker(ABC):
         return 0
 
     @property
+    def has_own_loop(self) -> bool:
+        """Whether the code chooses by itself which weights it validates; see `umbel.client.scripts.probe`."""
+        return False
+
+    @property
     def imported_elsewhere(self) -> Sequence[str]:
         """The files of the modules that `initial` has imported in another process."""
         return ()
@@ -135,6 +143,10 @@ class SiloCode:
     def count(self, ctx: Context) -> tuple[object, Sequence[Remark]]:
         """Returns the result of `num_examples`, and the notices to show before round 1."""
         return self.client.num_examples(ctx), ()
+
+    def probe(self, parameters: dict[str, Any], ctx: Context) -> float:
+        """Returns the loss of one round of `umbel.client.scripts.probe`, or NaN if the code is not probed."""
+        return math.nan
 
     def complete_state(self) -> None:
         """Waits until all that the last `fit` has left is on the disk. Raises Unsupported."""

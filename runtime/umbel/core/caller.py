@@ -198,6 +198,8 @@ class Caller(ABC):
         # The privacy budget does not cover training metrics.
         metrics = {} if self.job.noise else self.check_metrics(silo, "fit", update.metrics)
         old_private = silo_state.private(state) if state else state
+        if call.first_private:
+            old_private = {**old_private, **call.first_private}
         new_private = self._copy.take(update, old_private)
         if self._copy.narrowed:
             self.remark(silo, MODEL, f"{self._copy.narrowed!r} {NARROWED}", NARROWED)

@@ -56,6 +56,8 @@ class JoinedJob:
     metric_rules: MetricRules = field(default_factory=MetricRules)
     starts_from_file: bool = False  # spec.model.initial names a checkpoint
     has_masks: bool = False  # the job has secure aggregation
+    checks_script: bool = False  # see `protocol_features.SCRIPT_CHECKS`
+    directions: Mapping[str, int] = field(default_factory=dict)  # see `Metric.direction`
     secret: int = field(default=0, repr=False)  # that of a real silo, if the job has no spec.seed
 
     @cached_property

@@ -6,7 +6,7 @@ rest in a `Call`, which `umbel.sdk.context.call_of` returns. `umbel.core.caller`
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Protocol
+from typing import Any, Protocol
 
 from umbel.privacy.dp_sgd import DpSgd
 from umbel.sdk.call_report import CallReport
@@ -48,6 +48,9 @@ class ScriptJob(Protocol):
     def has_masks(self) -> bool: ...
 
     @property
+    def directions(self) -> Mapping[str, int]: ...
+
+    @property
     def secret(self) -> int: ...
 
 
@@ -72,6 +75,7 @@ class Call:
     published: Mapping[str, float] = field(default_factory=dict)  # the last pooled value of each metric
     closing_round: int = 0  # 0 until the scripts' closing round is committed
     keeps_best: bool = False  # the job has spec.model.keep
+    first_private: Mapping[str, Any] = field(default_factory=dict)  # the silo's own, in place of those of `initial`
 
     # What `umbel.sdk.context.seed_loader` has seen in this call.
     seeded_transforms: dict[int, object] = field(default_factory=dict, init=False)  # by id

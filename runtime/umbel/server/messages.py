@@ -17,11 +17,13 @@ from umbel.common.contracts.protocol_features import (
     EXAMPLE_PRIVACY,
     FREE_REPEATS,
     HOLDS_UPDATES,
+    SCRIPT_CHECKS,
     SECRET_SEEDS,
 )
 from umbel.common.contracts.releases import OLDEST_SUPPORTED, is_too_old
 from umbel.core.coordinator import Coordinator
 from umbel.job import FederatedJob
+from umbel.manifest.checks.scripts import checks_script
 from umbel.manifest.resolve import accepts_partial_updates
 from umbel.privacy.terms import noise_of
 from umbel.rounds import actions as do
@@ -117,10 +119,12 @@ def features_needed(job: FederatedJob) -> set[str]:
 
 
 def privacy_features(job: FederatedJob) -> list[str]:
-    """Returns what Welcome says about secure aggregation, results by silo, evaluation jobs, held updates and seeds."""
+    """Returns what Welcome says about masks, seeds, scripts, results by silo, evaluation jobs and held updates."""
     announced = list(aggregation_of(job).announced)
     if job.spec.has_secret_seeds:
         announced.append(SECRET_SEEDS)
+    if checks_script(job):
+        announced.append(SCRIPT_CHECKS)
     if job.spec.results.by_silo:
         announced.append(BY_SILO)
     if job.spec.only_evaluates:
@@ -163,7 +167,10 @@ def welcome(
         features: The features in the client's Hello.
     """
     down, up = layouts
-    metrics = [pb.Metric(name=m.name, min=m.min, max=m.max, pooled_only=not m.is_mean) for m in job.spec.metrics]
+    metrics = [
+        pb.Metric(name=m.name, min=m.min, max=m.max, pooled_only=not m.is_mean, direction=m.direction)
+        for m in job.spec.metrics
+    ]
     noise = noise_of(job)
     return pb.ServerMessage(
         welcome=pb.Welcome(

@@ -34,6 +34,7 @@ def dry_run(clients: OneByOne, work: TaskBatch) -> list[str]:
     Raises:
         ClientError: The client keeps state that the simulation would lose, or is unsuitable for any data.
     """
+    clients.check_first(work)
     state = clients.plan.settings.client_state
     fault = ""
     try:

@@ -107,6 +107,9 @@ class OneByOne(Clients, Caller):
         cycle in the wrong order, and drops its buffer, unless the file has lived through one garbage collection."""
         gc.collect(0)
 
+    def check_first(self, work: TaskBatch) -> None:
+        """Makes the checks that a real silo's preflight would, given a first round. Raises ClientError."""
+
     def _batch_size(self, most: int) -> int:
         nbytes = self.job.model.nbytes * (RECORDED if self._participant.records else 1)
         return max(1, min(most, BATCH_BYTES // max(1, nbytes)))

@@ -12,15 +12,17 @@ from pathlib import Path
 
 from umbel.client.environment.user_process import StartedBy
 from umbel.client.roles import Script
+from umbel.client.scripts import probe
 from umbel.client.scripts.client import ScriptClient, ScriptSettings
 from umbel.client.scripts.stores import PackedCheckpoints
 from umbel.common.contracts import job_states
 from umbel.core.caller import describe_remark
 from umbel.core.example_dp import make_dp_sgd_settings
 from umbel.core.task_batch import FailedCall, JoinedJob, Measurement, TaskBatch
-from umbel.sdk.api import Done, DoneAfterLateReport, FailedAfterLoop, ScriptFailed, Unsupported
+from umbel.sdk.api import Done, DoneAfterLateReport, FailedAfterLoop, ScriptFailed, Unsupported, WrongResult
 from umbel.sdk.call import Call
 from umbel.sdk.context import Context, changed
+from umbel.sdk.seeding import derive_secret
 from umbel.sdk.step_counter import StepCounter
 from umbel.simulation.clients import SCRIPT_ENDED, ClientError
 from umbel.simulation.complaints import describe_fault
@@ -32,10 +34,14 @@ from umbel.simulation.simulator import Simulator
 class ScriptedSilos(OneByOne):
     """The silos of the manifest, each with its running script. Their output goes to their state directories."""
 
+    is_trial = False  # it trains one silo alone in place of the job, and not as a baseline
+
     def __init__(self, script: Script, plan: SimulationPlan, job: JoinedJob, *, restarts: bool = False) -> None:
         self._script = script
         dp_sgd = make_dp_sgd_settings(job.noise, job.ranges) if job.noise else None
-        self._settings = ScriptSettings(StartedBy.SIMULATION, dp_sgd=dp_sgd, restarts=restarts)
+        self._settings = ScriptSettings(
+            StartedBy.SIMULATION, dp_sgd=dp_sgd, restarts=restarts, has_checks=job.checks_script
+        )
         self._scripts: dict[str, ScriptClient] = {}  # by silo
         self.keeps_best = plan.job.spec.model.keep is not None
         has_masks = plan.job.spec.privacy.secure_aggregation is not None and not plan.baseline
@@ -51,6 +57,7 @@ class ScriptedSilos(OneByOne):
                 self._settings,
                 first_gpu=names.index(silo) if silo in names else 0,
                 only_tests=self._test_folder is not None,
+                salt=derive_secret(self.job.seed, silo) if self.plan.separates_scripts else 0,
             )
             store = PackedCheckpoints(self.context(silo).state_dir or Path(), silo)
             self._scripts[silo] = ScriptClient(self._script, settings, store)
@@ -60,6 +67,29 @@ class ScriptedSilos(OneByOne):
         if silo not in self._scripts:
             self._app(silo).num_examples(self._make_counting_context(silo))
         return self._app(silo)
+
+    def check_first(self, work: TaskBatch) -> None:
+        """Probes the first silo that trains, in a process and a folder that are thrown away."""
+        spec = self.plan.job.spec
+        silo = next((listed.name for listed in spec.silos if listed.role != "Evaluate"), None)
+        is_repetition = self._settings.restarts or (self.plan.baseline and not self.is_trial)
+        if (
+            not (silo and self._settings.has_checks and self.plan.script_has_loop and spec.evaluation.every_rounds)
+            or is_repetition
+        ):
+            return
+        losses: list[float] = []
+        with tempfile.TemporaryDirectory(prefix="umbel-probe-") as folder:
+            store = PackedCheckpoints(Path(folder), silo)
+            with contextlib.closing(ScriptClient(self._script, self._settings, store)) as app:
+                while probe.needs_another_round(losses):
+                    batch = replace(work, round=1 + len(losses), silos=[silo])
+                    parameters, ctx = self.make_arguments(batch, index=0, counter=probe.make_timed_counter())
+                    losses.append(app.probe(parameters, changed(ctx, state_dir=Path(folder))))
+        try:
+            probe.check_losses(losses)
+        except WrongResult as error:
+            raise ClientError(f"{silo}: {error}") from error
 
     @contextlib.contextmanager
     def as_test_silos(self) -> Iterator[None]:

@@ -21,6 +21,7 @@ from umbel.common.contracts.gain_baselines import TrialMetrics
 from umbel.job import FederatedJob, JobError, resolve
 from umbel.manifest import strategies
 from umbel.manifest.checks import compatibility, consistency
+from umbel.manifest.checks.scripts import checks_script
 from umbel.manifest.errors import Fault
 from umbel.manifest.fields.config import Settings as Config
 from umbel.manifest.fields.job import Spec
@@ -62,6 +63,8 @@ class SimulationPlan:
         given_data: The datasets whose paths come from an option, and not from simulation.yaml.
         script_rounds: The rounds of the script's loop on the sample, or 0 if they are unknown.
         script_imports: The files of the modules that the script has imported on the sample.
+        script_has_loop: Whether the script calls `rounds`.
+        separates_scripts: Whether each silo's script gets random numbers of its own, as without spec.seed.
         trials: Each silo's metrics of its training alone, for spec.results.compareWith.
     """
 
@@ -81,6 +84,8 @@ class SimulationPlan:
     given_data: tuple[str, ...] = ()
     script_rounds: int = 0
     script_imports: Sequence[str] = ()
+    script_has_loop: bool = False
+    separates_scripts: bool = False
     trials: Mapping[str, TrialMetrics] = dataclasses.field(default_factory=dict)
 
     @cached_property
@@ -326,6 +331,7 @@ def _build_plan(job: FederatedJob, settings: SimulationSettings, given: Spec) ->
         silos=silos,
         names=tuple(silos),
         settings=settings,
+        separates_scripts=given.has_secret_seeds and checks_script(job),
     )
 
 

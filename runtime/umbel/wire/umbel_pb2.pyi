@@ -266,16 +266,18 @@ class Algorithm(_message.Message):
     def __init__(self, name: _Optional[str] = ..., parameters: _Optional[_Mapping[str, float]] = ..., broadcasts: _Optional[_Iterable[str]] = ..., replies: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Metric(_message.Message):
-    __slots__ = ("name", "min", "max", "pooled_only")
+    __slots__ = ("name", "min", "max", "pooled_only", "direction")
     NAME_FIELD_NUMBER: _ClassVar[int]
     MIN_FIELD_NUMBER: _ClassVar[int]
     MAX_FIELD_NUMBER: _ClassVar[int]
     POOLED_ONLY_FIELD_NUMBER: _ClassVar[int]
+    DIRECTION_FIELD_NUMBER: _ClassVar[int]
     name: str
     min: float
     max: float
     pooled_only: bool
-    def __init__(self, name: _Optional[str] = ..., min: _Optional[float] = ..., max: _Optional[float] = ..., pooled_only: bool = ...) -> None: ...
+    direction: int
+    def __init__(self, name: _Optional[str] = ..., min: _Optional[float] = ..., max: _Optional[float] = ..., pooled_only: bool = ..., direction: _Optional[int] = ...) -> None: ...
 
 class Layout(_message.Message):
     __slots__ = ("tensors", "frozen")

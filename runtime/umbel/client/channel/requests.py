@@ -90,6 +90,7 @@ class TaskRequest:
     steps: int = 0  # if not 0, the training stops after so many
     published: Mapping[str, float] = field(default_factory=dict)  # as in the protocol's `Committed`
     closing_round: int = 0  # the same
+    probes: bool = False  # it is a round of `umbel.client.scripts.probe`, whose reply has the loss
 
     @property
     def version(self) -> int:

@@ -6,29 +6,33 @@ that are deleted afterward, and its update and metrics are never sent.
 Only a failure of the user's code fails it. A call that takes long is ended and counts as passed, because a slow silo is
 no broken one. Some code fails only because the trial is brief: its training is stopped early, and it evaluates the
 untrained model. So a failure counts only if a second, more realistic trial has it too.
+
+A script with its own loop is then probed; see `umbel.client.scripts.probe`.
 """
 
 import asyncio
 import logging
+import math
 import shutil
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
 from umbel.client.channel.process import CodeFault
-from umbel.client.channel.requests import TRIAL, DeclinedReply, Result, TaskRequest, TrainingReply
+from umbel.client.channel.requests import TRIAL, DeclinedReply, EvaluationReply, Result, TaskRequest, TrainingReply
 from umbel.client.protocol import messages
 from umbel.client.reporting import notices
+from umbel.client.scripts import probe
+from umbel.client.scripts.probe import KILL_SECONDS, STOP_SECONDS
 from umbel.client.work.user_code import UserCode
 from umbel.common.contracts.failure_codes import FILE_NOT_IN_IMAGE
 from umbel.common.contracts.failure_report import Failure
+from umbel.common.contracts.protocol_features import SCRIPT_CHECKS
 from umbel.manifest.merging import ROLE_KEY
+from umbel.sdk.api import WrongResult
 from umbel.sdk.step_counter import TRIAL_STEPS
 from umbel.wire import umbel_pb2 as pb
 
 log = logging.getLogger("umbel.client")
-
-STOP_SECONDS = 60.0  # after which a training is told to stop
-KILL_SECONDS = 120.0  # for each call
 
 
 async def run(code: UserCode, welcome: pb.Welcome, fetch: Callable[[], Awaitable[None]]) -> None:
@@ -66,6 +70,7 @@ class PreflightTrial:
         task = messages.task_request(welcome.preflight.task, buffer_values=False)
         self._training = replace(task, accepts_partial=True, receipt=0)
         self._trains = bool(task.rounds) and ROLE_KEY not in messages.job(welcome).config
+        self._probes = SCRIPT_CHECKS in welcome.features
 
     async def check(self) -> None:
         """Raises CodeFault if the code fails."""
@@ -75,8 +80,26 @@ class PreflightTrial:
         trained = await self._call(replace(self._training, steps=TRIAL_STEPS), stops=True)
         if _failure(trained):
             await self._repeat(stops=False)
-        elif trained is not None and _failure(await self._evaluate(trained)):
-            await self._repeat(stops=True)  # which reaches the evaluation also if an epoch takes hours
+        elif trained is not None:
+            evaluated = await self._evaluate(trained)
+            if _failure(evaluated):
+                await self._repeat(stops=True)  # which reaches the evaluation also if an epoch takes hours
+            else:
+                await self._probe(trained, evaluated)
+
+    async def _probe(self, trained: Result, evaluated: Result | None) -> None:
+        """Goes on after a round that has passed. Raises CodeFault if a script validates other weights."""
+        if not (self._probes and isinstance(trained, TrainingReply) and isinstance(evaluated, EvaluationReply)):
+            return
+        task = replace(self._training, probes=True, steps=TRIAL_STEPS, receipt=trained.receipt, committed_round=1)
+        losses: list[float] = []
+        while probe.needs_another_round(losses):
+            reply = await self._call(replace(task, round=2 + len(losses)), stops=True)
+            losses.append(reply.metrics.get("loss", math.nan) if isinstance(reply, EvaluationReply) else math.nan)
+        try:
+            probe.check_losses(losses)
+        except WrongResult as error:
+            raise CodeFault(str(error), Failure.of(error)) from None
 
     async def _repeat(self, *, stops: bool) -> None:
         """Trains without a limit of steps, and evaluates the silo's own model."""
@@ -94,6 +117,7 @@ class PreflightTrial:
         is_own_check = failure is not None and failure.code not in ("", FILE_NOT_IN_IMAGE.name)
         if not (was_stopped and is_own_check):  # if Umbel's own check is right, round 1 fails the job
             self._require_passed(evaluated)
+        await self._probe(trained, evaluated)
 
     async def _start(self) -> None:
         """Joins the job in a new process, with an empty state."""
@@ -118,7 +142,11 @@ class PreflightTrial:
             async with asyncio.timeout(KILL_SECONDS):
                 return await self._code.attempt(task)
         except TimeoutError:
-            log.warning("preflight: the client's code has not failed within %g s, and is being stopped", KILL_SECONDS)
+            log.log(
+                logging.INFO if task.probes else logging.WARNING,
+                "preflight: the client's code has not failed within %g s, and is being stopped",
+                KILL_SECONDS,
+            )
             self._code.kill()
             return None
         finally:

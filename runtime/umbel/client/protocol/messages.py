@@ -19,6 +19,7 @@ from umbel.common.contracts.protocol_features import (
     KEEPS_FILES,
     LEAVING,
     MODEL_DIFFERENCES,
+    SCRIPT_CHECKS,
 )
 from umbel.core.task_batch import JoinedJob
 from umbel.manifest.merging import ROLE_KEY
@@ -116,6 +117,8 @@ def job(welcome: pb.Welcome) -> JoinedJob:
             # Welcome lists a value that the strategy needs a second time, if it is a metric too.
             strategy_scalars=[m.name for m in welcome.metrics if m.name in pooled_only and not m.pooled_only],
         ),
+        checks_script=SCRIPT_CHECKS in welcome.features,
+        directions={m.name: m.direction for m in welcome.metrics if m.direction},
         starts_from_file=welcome.initial_model not in ("", name_initial_model(None)),
     )
 

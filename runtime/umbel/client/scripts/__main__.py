@@ -80,6 +80,7 @@ def main() -> int:
             if process.started_by is StartedBy.SIMULATION:  # another silo's script gets the GPU in the meantime
                 silo.before_waiting = release_cache
             script._run = EvaluatingRun(silo) if start.role == "Evaluate" else LoopRun(silo)
+            before_loop.enter_context(script._run.made.watching())
             _run_as_main(file)
             job_modules.remove_doubtful_bytecode()  # of what the loop has imported
     except KeyboardInterrupt:

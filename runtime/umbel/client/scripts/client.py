@@ -5,6 +5,8 @@ checkpoint. The best one is from the *top of the round*, where the loop's body b
 committed is repeated.
 """
 
+import contextlib
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from functools import partial
@@ -15,8 +17,10 @@ import numpy as np
 
 from umbel.client.environment.user_process import StartedBy, UserProcess
 from umbel.client.roles import Script, SharedModel
-from umbel.client.scripts.job_checks import check_length, check_model, needs_optimizer_hooks
+from umbel.client.scripts.data_checks import check_data
+from umbel.client.scripts.job_checks import check_length, check_model, check_private_shapes, needs_optimizer_hooks
 from umbel.client.scripts.process import FinalError, ScriptProcess, SpoiledModel
+from umbel.client.scripts.sample import run_on_sample
 from umbel.client.scripts.start import describe_start
 from umbel.client.scripts.stores import CheckpointStore
 from umbel.client.storage import checkpoints
@@ -39,13 +43,13 @@ from umbel.script.messages import (
     Validated,
 )
 from umbel.script.weights import digest_of
-from umbel.sdk.api import Client, Done, DoneAfterLateReport, Evaluation, Unsuitable, Update
+from umbel.sdk.api import Client, Done, DoneAfterLateReport, Evaluation, Unsuitable, Unsupported, Update
 from umbel.sdk.call import ScriptJob
 from umbel.sdk.context import Context, call_of, changed
 from umbel.sdk.reported_metrics import Remark
 from umbel.sdk.step_counter import StepCounter
 from umbel.tensors.frozen import describe_sent
-from umbel.tensors.layout import matches
+from umbel.tensors.layout import is_float, matches
 
 
 @dataclass(frozen=True)
@@ -58,6 +62,7 @@ class ScriptSettings:
         dp_sgd: Set if the job has differential privacy, which a script has to know at its start.
         restarts: For a trial: the script is started again after each training, and at the top of each round.
         only_tests: For a comparison: the script validates trained models, and ignores the checkpoints in their states.
+        has_checks: See `JobConstants`, also for ``salt``.
     """
 
     started_by: StartedBy = StartedBy.SILO
@@ -67,6 +72,8 @@ class ScriptSettings:
     dp_sgd: DpSgd | None = None
     restarts: bool = False
     only_tests: bool = False
+    has_checks: bool = False
+    salt: int = 0
 
 
 class _TrialRestart(Exception):
@@ -118,9 +125,8 @@ class ScriptClient(Client):
         started = self._started or self._ensure_process(ctx).started
         job = call_of(ctx).job
         if job is not None:
-            shapes = started.model.shapes
-            private = {name: shape for name, shape in shapes.items() if matches(name, job.local_parameters)}
-            check_model(started, job, private | {tensor.name: tuple(tensor.shape) for tensor in job.model.tensors})
+            private = [name for name in started.model.shapes if matches(name, job.local_parameters)]
+            check_model(started, job, private)
             call_of(ctx).report.remarks = self._pending_remarks  # so that they are shown before round 1
             self._remark_on_sent_frozen(started, ctx)
         return started.examples
@@ -177,6 +183,28 @@ class ScriptClient(Client):
             raise Done("the script does not validate this model")
         return Evaluation(*evaluated)
 
+    def probe(self, parameters: dict[str, Any], ctx: Context) -> float:
+        """Trains, and returns the loss that the script reports for a model of NaN; see `umbel.client.scripts.probe`.
+
+        The result is NaN if there is none. Afterwards the client is good only for another probe.
+        """
+        try:
+            if not (self.settings.has_checks and self._ensure_process(ctx).started.has_own_loop):
+                return math.nan
+            trained = self._ask(replace(_describe_training(ctx), probes=True), parameters, ctx)
+            if not isinstance(trained, Trained) or trained.closing:
+                return math.nan
+            first_private = self._first_private
+            self._first_private = {}
+            for array in parameters.values():
+                if is_float(array.dtype):
+                    array[...] = math.nan
+            evaluated = self._ask(ScriptTask("evaluate", probes=True), parameters, ctx)
+            self._first_private = first_private
+        except Unsupported:
+            return math.nan
+        return float(evaluated.metrics.get("loss", math.nan)) if isinstance(evaluated, Validated) else math.nan
+
     def finished(self, parameters: dict[str, Any], ctx: Context) -> None:
         """Lets a script that still waits, as one that was absent at the end, leave its loop and run to its end."""
         self._ask(ScriptTask("finish", plain_mean=True), parameters, ctx)  # a real silo is told no strategy here
@@ -226,7 +254,12 @@ class ScriptClient(Client):
         call_of(ctx).report.remarks = self._pending_remarks
         self._pending_remarks = ()
         if self._version < 0:
-            check_model(process.started, _get_job(ctx), {name: array.shape for name, array in parameters.items()})
+            private = {
+                name: it.shape for name, it in parameters.items() if matches(name, call_of(ctx).local_parameters)
+            }
+            check_model(process.started, _get_job(ctx), private)
+            if checkpoints.has_checkpoint(ctx.state):
+                check_private_shapes(process.started, private)
             self._remark_on_sent_frozen(process.started, ctx)
         self._use_own_private(process, parameters, ctx)
         self._version = version
@@ -260,6 +293,7 @@ class ScriptClient(Client):
     def _complete_task(self, task: ScriptTask, ctx: Context) -> ScriptTask:
         """Adds what all kinds of task have."""
         job = _get_job(ctx)
+        has_use_for_top = (self._store.keeps_tops or self.settings.restarts) and not task.probes
         constants = JobConstants(
             metrics=list(job.ranges),
             local_parameters=job.local_parameters,
@@ -267,6 +301,9 @@ class ScriptClient(Client):
             has_masks=job.has_masks,
             keeps_best=call_of(ctx).keeps_best,
             secret=job.secret,
+            salt=self.settings.salt,
+            directions=job.directions,
+            has_checks=self.settings.has_checks,
         )
         return replace(
             task,
@@ -276,7 +313,7 @@ class ScriptClient(Client):
             published=dict(call_of(ctx).published),
             closing_round=call_of(ctx).closing_round,
             plain_mean=task.plain_mean or _is_plain_mean(ctx),
-            wants_top=checkpoints.REFERENCE in ctx.state and (self._store.keeps_tops or self.settings.restarts),
+            wants_top=checkpoints.REFERENCE in ctx.state and has_use_for_top,
         )
 
     def _remark_on_sent_frozen(self, started: LoopReached, ctx: Context) -> None:
@@ -308,10 +345,11 @@ class ScriptClient(Client):
         ):
             process.ask(ScriptTask("initial", names=names), {}, self._first_private.__setitem__, StepCounter())
         self._use_first_private(parameters)
+        call_of(ctx).first_private = {name: parameters[name].copy() for name in self._first_private}
 
     def _use_first_private(self, parameters: dict[str, Any]) -> None:
         for name, array in self._first_private.items():
-            np.copyto(parameters[name], array, casting="unsafe")
+            parameters[name] = array.astype(parameters[name].dtype)  # in a shape of its own
 
     def _ensure_process(self, ctx: Context, saved: Checkpoint | None = None) -> ScriptProcess:
         if self._process is None:
@@ -320,19 +358,41 @@ class ScriptClient(Client):
                 raise Unsuitable(f"spec.app.args has {DATA}, but the dataset {ctx.dataset.name} has no path; {remedy}")
             settings = self.settings
             state = ctx.state_dir and ctx.state_dir.absolute()
-            process = UserProcess(
+            user_process = UserProcess(
                 settings.started_by,
                 silo=ctx.silo,
                 state=state,
                 gpu_ranks=settings.gpu_ranks,
                 first_gpu=settings.first_gpu,
             )
-            start = describe_start(self._script, ctx.dataset.path or Path(), ctx, process, settings.dp_sgd)
+            start = describe_start(self._script, ctx.dataset.path or Path(), ctx, user_process, settings.dp_sgd)
             start = start._replace(checkpoints=self._store.folder, resumed=saved, shared=settings.shared)
-            self._process = ScriptProcess(start, state)
+            process = ScriptProcess(start, state)
+            if self._started is None:
+                self._check_data(process, ctx)
+            self._process = process
             self._started = self._process.started
             self._pending_remarks += self._process.remarks
         return self._process
+
+    def _check_data(self, process: ScriptProcess, ctx: Context) -> None:
+        """Ends the process and raises WrongResult if it reads the silo's data in another way than the sample."""
+        settings = self.settings
+        # Under differential privacy, a single row must not decide whether a real silo fails.
+        is_private = settings.dp_sgd is not None and settings.started_by is StartedBy.SILO
+        if not (settings.has_checks and self._script.command.reads_data and ctx.dataset.path) or is_private or ctx.rank:
+            return
+        alone = changed(ctx, world_size=1)
+        with contextlib.ExitStack() as unless_passed:
+            unless_passed.callback(process.close)
+            check_data(
+                process.started.data_use,
+                data=ctx.dataset.path,
+                sample=self._script.folder / self._script.command.sample,
+                has_features=bool(ctx.data.features),
+                use_of_sample=lambda: run_on_sample(self._script, alone, dp_sgd=settings.dp_sgd).data_use,
+            )
+            unless_passed.pop_all()
 
 
 def _get_job(ctx: Context) -> ScriptJob:

@@ -39,7 +39,9 @@ class ScriptCode(JobCode):
         return SampleModelMaker(self._script, request)
 
     def join_silo(self, setup: SiloSetup) -> SiloScript:
-        settings = ScriptSettings(gpu_ranks=setup.gpu_ranks, shared=setup.shared, dp_sgd=setup.dp_sgd)
+        settings = ScriptSettings(
+            gpu_ranks=setup.gpu_ranks, shared=setup.shared, dp_sgd=setup.dp_sgd, has_checks=setup.checks_script
+        )
         store = DiskCheckpoints(setup.state, setup.silo, setup.rank)
         return SiloScript(self._script, ScriptClient(self._script, settings, store))
 
@@ -62,6 +64,9 @@ class SiloScript(SiloCode):
 
     def count(self, ctx: Context) -> tuple[object, Sequence[Remark]]:
         return self.client.num_examples(ctx), call_of(ctx).report.remarks
+
+    def probe(self, parameters: dict[str, Any], ctx: Context) -> float:
+        return self.client.probe(parameters, ctx)
 
     def complete_state(self) -> None:
         self.client.complete_checkpoint()

@@ -1,9 +1,9 @@
 """Checks that a script which has reached its loop fits the job and its model."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from umbel.common.contracts import failure_report
-from umbel.common.contracts.failure_codes import UNKNOWN_LOOP_LENGTH
+from umbel.common.contracts.failure_codes import LOCAL_SHAPE_CHANGED, UNKNOWN_LOOP_LENGTH
 from umbel.common.contracts.script_length import UNCAPPED
 from umbel.manifest import strategies
 from umbel.manifest.traits import Trait
@@ -36,18 +36,26 @@ def check_length(rounds: int | None, ctx: Context) -> None:
         raise WrongResult(UNKNOWN_LOOP_LENGTH)
 
 
-def check_model(started: LoopReached, job: ScriptJob, shapes: Mapping[str, tuple[int, ...]]) -> None:
+def check_model(started: LoopReached, job: ScriptJob, private: Collection[str]) -> None:
     """Checks that the script's model has the layout and the frozen weights of the job's model.
 
     Args:
-        shapes: Those of the job's shared and private tensors.
+        private: The names of the private tensors, which may have any shape.
 
     Raises:
         OtherModel: The models differ.
     """
     _check_send_frozen(started, job)
-    _check_layout(started, shapes)
+    own = {name: started.model.shapes.get(name, ()) for name in private}
+    _check_layout(started, own | {tensor.name: tuple(tensor.shape) for tensor in job.model.tensors})
     _check_frozen(started, dict(job.model.frozen))
+
+
+def check_private_shapes(started: LoopReached, stored: Mapping[str, tuple[int, ...]]) -> None:
+    """Raises WrongResult if a private tensor of a resumed script does not have the shape of the silo's stored one."""
+    for name, shape in stored.items():
+        if started.model.shapes[name] != shape:
+            raise WrongResult(LOCAL_SHAPE_CHANGED, f"{name!r}, from {shape} to {started.model.shapes[name]}")
 
 
 def _check_send_frozen(started: LoopReached, job: ScriptJob) -> None:

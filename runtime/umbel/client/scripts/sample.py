@@ -104,6 +104,10 @@ class SampleModelMaker(ModelMaker):
         return (self._sample and self._sample.rounds) or 0
 
     @property
+    def has_own_loop(self) -> bool:
+        return self._sample is not None and self._sample.has_own_loop
+
+    @property
     def imported_elsewhere(self) -> Sequence[str]:
         return self._sample.imported if self._sample else ()
 

@@ -13,8 +13,10 @@ from typing import Any
 from umbel.client.reporting import first_task
 from umbel.client.storage import checkpoints
 from umbel.client.storage.tensor_files import DamagedState
+from umbel.common import files
 from umbel.script.checkpoint import new_folder, writing
 from umbel.script.messages import Checkpoint
+from umbel.script.round_history import find_history
 
 
 class CheckpointStore(ABC):
@@ -93,6 +95,8 @@ class DiskCheckpoints(CheckpointStore):
     def seal(self, folder: Path) -> None:
         with writing(folder):
             checkpoints.seal(folder)
+            if (history := find_history(self.folder)).exists():
+                files.sync(history)
 
     def note_repeats_epoch(self, *, repeats: bool) -> None:
         if self._rank == 0:

@@ -7,6 +7,7 @@ refusal, an abandoned attempt, a lost acknowledgement or a restart leaves no tra
 A state may be several times as large as the model. So its file is mapped, and only what a task uses is read.
 """
 
+import contextlib
 import re
 import secrets
 from collections.abc import Iterator, Mapping
@@ -24,6 +25,7 @@ from umbel.common.contracts.continued_job import EarlierJob
 from umbel.core import silo_state
 from umbel.core.silo_state import State
 from umbel.script.messages import Checkpoint
+from umbel.script.round_history import find_history
 from umbel.tensors.file_format import arrays_in, bytes_of
 from umbel.tensors.layout import FILE_METADATA, Array
 
@@ -119,6 +121,9 @@ class ClientFiles:
             folder = _script_checkpoint(path)
             if folder and files.exists(folder):
                 checkpoints.copy(folder, self.directory / checkpoints.FOLDER)
+        with contextlib.suppress(FileNotFoundError):
+            history = find_history(earlier.state / checkpoints.FOLDER)
+            files.replace(self.directory / history.name, history.read_bytes(), durable=True)
         self.best_personal.take_over(earlier)
         files.replace(self.directory / CONTINUED, earlier.uid.encode(), durable=True)
 

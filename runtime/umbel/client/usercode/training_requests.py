@@ -89,6 +89,7 @@ class TrainingRequests:
             gpu_ranks=self._gpu_ranks,
             shared=SharedModel(working, job.model),
             dp_sgd=make_dp_sgd_settings(job.noise, job.ranges) if job.noise else None,
+            checks_script=job.checks_script,
         )
         self._client = CheckedClient(
             self._code.join_silo(setup),

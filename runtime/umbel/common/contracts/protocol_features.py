@@ -60,6 +60,8 @@ HOLDS_UPDATES: Final = "holds-updates"
 CONCORDANCE_VARIANCE: Final = "concordance-variance"
 # Since 0.11.0. The job has no spec.seed, so a silo should train and evaluate with a secret in place of Welcome's seed.
 SECRET_SEEDS: Final = "secret-seeds"
+# Since 0.12.0. The job has a script, and began under a release that compares it with the sample and probes its loss.
+SCRIPT_CHECKS: Final = "script-checks"
 
 # ---- In both
 

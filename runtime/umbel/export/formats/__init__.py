@@ -47,6 +47,7 @@ def export_client_model(request: ExportRequest, app: Client, context: Context) -
 
 def _export_script_object(request: ExportRequest, weights: Weights) -> SavedModel:
     check_settings(request, weights.model)
+    weights.resize(tensors.read_private_shapes(request))
     return _export_object(request, weights.model, weights.processor)
 
 

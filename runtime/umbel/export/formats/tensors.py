@@ -15,7 +15,7 @@ from umbel.sdk.api import Buffer, Client, Frozen, Tensors, Unsuitable, Unsupport
 from umbel.sdk.arrays import as_array
 from umbel.sdk.model_file import ModelFile, Unloaded
 from umbel.tensors.file_format import contents
-from umbel.tensors.layout import FILE_METADATA, Array
+from umbel.tensors.layout import FILE_METADATA, Array, matches
 
 FILE = "model.safetensors"
 
@@ -31,7 +31,17 @@ def call_initial(request: ExportRequest, app: Client) -> Mapping[str, Any] | Non
 
 
 def export_tree(request: ExportRequest, weights: Weights) -> SavedModel:
-    return export_initial(request, dict(weights.get(weights.description.shapes)))
+    untrained = dict(weights.get(weights.description.shapes))
+    for name, shape in read_private_shapes(request).items():
+        if name in untrained:
+            untrained[name] = np.zeros(shape, untrained[name].dtype)
+    return export_initial(request, untrained)
+
+
+def read_private_shapes(request: ExportRequest) -> dict[str, tuple[int, ...]]:
+    """Returns the shapes of the private tensors in a silo's copy of the model, which need not be the sample's."""
+    arrays = ModelFile(request.model, mapped=True).arrays
+    return {name: array.shape for name, array in arrays.items() if matches(name, request.local_parameters)}
 
 
 def export_initial(request: ExportRequest, untrained: Mapping[str, Any] | None) -> SavedModel:

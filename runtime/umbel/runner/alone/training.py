@@ -67,9 +67,13 @@ class BriefTrialClients(TrialClients, BriefClients):
 class TrialScript(TrialClients, ScriptedSilos):
     """The silo of a trial, with a script."""
 
+    is_trial = True
+
 
 class BriefTrialScript(BriefTrialClients, ScriptedSilos):
     """The silo of a short trial, with a script."""
+
+    is_trial = True
 
 
 class TrialBatch(TrialClients, BatchedClients):
