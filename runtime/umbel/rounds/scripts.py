@@ -97,6 +97,12 @@ def have_failed_after_loop(attempt: Attempt) -> bool:
     return has_failed and attempt.accepted == attempt.closing
 
 
+def only_repeats_ending(state: State, attempt: Attempt) -> bool:
+    """Whether a failed attempt was no round, as after a kill of a script at its end, and gets another try."""
+    is_last_try = state.saved.abandoned + 1 >= state.settings.max_consecutive_abandoned
+    return (attempt.is_ending or state.saved.is_closed) and not is_last_try
+
+
 def describe_failure_after_loop(saved: SavedState) -> str:
     return (
         f"the training finished after {saved.committed} rounds, and the model is saved, but the script then failed "

@@ -415,7 +415,8 @@ def _close_attempt(state: State, attempt: Attempt, verdict: Verdict) -> None:
     if excused:
         state.saved.returns.observe(outcomes)  # the next attempt invites more members
     excused = excused or queued_silos.failed_by_queues(state, attempt, deadline=verdict.deadline)
-    abandon(state, attempt, verdict.reason, outcomes, counted=not excused)
+    reason = reasons.SCRIPTS_ENDED if scripts.only_repeats_ending(state, attempt) else verdict.reason
+    abandon(state, attempt, reason, outcomes, counted=not excused)
 
 
 def _count_outcomes(state: State, attempt: Attempt, *, deadline: bool) -> do.RoundOutcomes:

@@ -42,6 +42,25 @@ def test_a_failure_after_the_loop_says_how_to_go_on() -> None:
     assert "--resume" in play.engine.view(play.now).message
 
 
+def test_a_kill_after_the_closing_round_adds_no_round_unless_it_fails_the_job() -> None:
+    play = Play(job(app={"script": "train.py"}, rounds={"total": 5, "maxConsecutiveAbandoned": 2}))
+    play.join_all()
+    play.whole_round(loss=1.0)
+    silos = ("s0", "s1", "s2", "s3")
+    for silo in silos:
+        play.tell(replace(make_full_update(silo, round=2), closing=ClosingUpdate()))
+    play.committed()
+    play.evaluate(*silos)
+    play.evaluated(loss=1.0)
+    abandoned = []
+    for _ in range(2):
+        ending = last(play.done, do.OpenRound)
+        for silo in silos:
+            play.tell(ev.Declined(silo, ending.round, ending.attempt, evaluation=False, reason="DECLINE_ERROR"))
+        abandoned.append(last(play.done, do.Abandon).reason)
+    assert (abandoned, play.phase) == (["ScriptsEnded", "QuorumLost"], "Failed")  # only the second is recorded
+
+
 def test_a_closing_round_needs_no_room_in_the_total() -> None:
     play = Play(job(app={"script": "train.py"}, rounds={"total": 1}))
     play.join_all()
