@@ -139,6 +139,21 @@ def test_a_simulation_sees_an_edit_in_a_folder_that_the_job_adds_to_the_path(
         assert umbel.simulate(umbel.Job("adder:app", rounds=1), quiet=True).model["w"].tolist() == [step]
 
 
+def test_a_simulation_sees_an_edit_of_a_module_that_the_caller_has_imported(tmp_path: Path, monkeypatch) -> None:
+    (tmp_path / "job").mkdir()
+    (tmp_path / "common").mkdir()
+    adding = "import sys\nsys.path.insert(0, '../common')\nfrom shared_step import STEP"
+    (tmp_path / "job/adder.py").write_text(ADDER.replace("from amounts.step import STEP", adding))
+    (tmp_path / "common/shared_step.py").write_text("STEP = 2")
+    monkeypatch.chdir(tmp_path / "job")
+    monkeypatch.syspath_prepend(tmp_path / "common")
+    of_caller = importlib.import_module("shared_step")
+    (tmp_path / "common/shared_step.py").write_text("STEP = 30")
+    model = umbel.simulate(umbel.Job("adder:app", rounds=1), quiet=True).model
+    assert sys.modules.pop("shared_step") is of_caller
+    assert model["w"].tolist() == [30]
+
+
 @pytest.mark.parametrize(
     ("elsewhere", "marker"), [("site-packages", "__init__.py"), ("other", "README"), ("job/src", "README")]
 )
