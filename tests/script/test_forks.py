@@ -2,6 +2,7 @@
 
 import json
 import os
+import signal
 import socket
 import subprocess
 import sys
@@ -15,7 +16,7 @@ import psutil
 import pytest
 
 import umbel
-from umbel.common.processes import forks
+from umbel.common.processes import forks, spawn
 
 from .study import Study
 
@@ -218,6 +219,45 @@ def test_a_file_that_a_failing_script_leaves_open_is_written(tmp_path: Path) -> 
     (study.folder / "unclosed.py").write_text(f"{UNCLOSED}    assert 'data-1' not in sys.argv[1]\n")
     assert study.simulate("unclosed.py", "{data}").outcome == "Failed"
     assert (study.data["silo-1"] / "log").read_text() == "epoch 0"
+
+
+INTERRUPTED = """
+import pathlib, signal, sys
+import numpy as np
+from umbel import script
+
+for epoch in script.rounds(range(1), dict(w=np.zeros(1)), examples=20):
+    log = open(f"{sys.argv[1]}/log", "w")
+    log.write("epoch 0")
+    pathlib.Path(sys.argv[2]).write_text("reached")
+    signal.pause()
+"""
+
+
+@pytest.mark.parametrize("how", [pytest.param("simulate", marks=pytest.mark.essential), "run"])
+def test_a_file_that_the_script_has_open_at_ctrl_c_is_written(tmp_path: Path, how: str) -> None:
+    study = Study(tmp_path, [1])
+    (study.folder / "interrupted.py").write_text(INTERRUPTED)
+    os.mkfifo(pipe := tmp_path / "reached")
+    job = study.manifest("interrupted.py", "{data}", str(pipe), evaluation={"everyRounds": 0})
+    command = [sys.executable, "-m", "umbel", how, job, "--data", f"silo-1={study.data['silo-1']}"]
+    with subprocess.Popen(["env", "--default-signal=INT", *command], cwd=tmp_path, process_group=0) as process:
+        assert pipe.read_text() == "reached"
+        os.killpg(process.pid, signal.SIGINT)
+    assert (study.data["silo-1"] / "log").read_text() == "epoch 0"
+
+
+@pytest.mark.essential
+@pytest.mark.parametrize("blocks", [False, True])
+async def test_a_fork_server_that_does_not_answer_is_done_without(monkeypatch, blocks: bool) -> None:
+    monkeypatch.setattr(spawn, "FORK_SECONDS", 0.01)
+    command = spawn.Command("this", [], dict(os.environ))
+    server, silent = socket.socketpair(type=socket.SOCK_DGRAM)
+    with server, silent:
+        if blocks:
+            assert spawn.spawn_blocking(command, server).wait() == 0
+        else:
+            assert await (await spawn.spawn(command, server)).wait() == 0
 
 
 STEPPING = """

@@ -51,6 +51,7 @@ class SiloSetup:
         gpu_ranks: See `UserProcess`.
         dp_sgd: Set if the job has differential privacy.
         checks_script: See `JoinedJob`.
+        is_ending: Returns whether the silo's client is being stopped.
     """
 
     silo: str
@@ -60,6 +61,7 @@ class SiloSetup:
     shared: SharedModel | None = None
     dp_sgd: DpSgd | None = None
     checks_script: bool = False
+    is_ending: Callable[[], bool] = bool
 
 
 @dataclass(frozen=True)

@@ -38,9 +38,14 @@ class ScriptedSilos(OneByOne):
 
     def __init__(self, script: Script, plan: SimulationPlan, job: JoinedJob, *, restarts: bool = False) -> None:
         self._script = script
+        self._is_closing = False
         dp_sgd = make_dp_sgd_settings(job.noise, job.ranges) if job.noise else None
         self._settings = ScriptSettings(
-            StartedBy.SIMULATION, dp_sgd=dp_sgd, restarts=restarts, has_checks=job.checks_script
+            StartedBy.SIMULATION,
+            dp_sgd=dp_sgd,
+            restarts=restarts,
+            has_checks=job.checks_script,
+            is_ending=lambda: self._is_closing,
         )
         self._scripts: dict[str, ScriptClient] = {}  # by silo
         self.keeps_best = plan.job.spec.model.keep is not None
@@ -151,8 +156,10 @@ class ScriptedSilos(OneByOne):
                 complain(describe_fault(silo, describe_remark(remark)))
 
     def close(self) -> None:
+        self._is_closing = True
         for app in self._scripts.values():
             app.close()
+        self._is_closing = False
 
 
 def finish(simulator: Simulator, complain: Callable[[str], None]) -> None:

@@ -9,7 +9,7 @@ import mmap
 from umbel.client.channel import memory
 
 SIZE = mmap.PAGESIZE
-STOPPED, DROPPED, PASSED, HELD, LIMIT = range(5)  # indices of the words; `ranks.points` uses the last three
+STOPPED, DROPPED, ENDING, PASSED, HELD, LIMIT = range(6)  # indices of the words; `ranks.points` uses the last three
 
 
 class Control:
@@ -27,6 +27,13 @@ class Control:
         """Asks the call to return soon, and marks its result as unwanted."""
         self.words[DROPPED] = max(self.words[DROPPED], call)
         self.stop(call)
+
+    def end(self) -> None:
+        """Announces that the process is about to be ended with its client."""
+        self.words[ENDING] = 1
+
+    def is_ending(self) -> bool:
+        return bool(self.words[ENDING])
 
     def stopped(self, call: int) -> bool:
         return self.words[STOPPED] >= call

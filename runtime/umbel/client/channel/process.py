@@ -123,6 +123,7 @@ class Process:
     async def close(self) -> None:
         """Ends the process, after a short time for exit handlers of the user's code."""
         self._closed = True
+        self.control.end()
         if self._child is not None:
             await self._child.end(END_SECONDS)
 

@@ -2,6 +2,7 @@
 
 import builtins
 import contextlib
+import gc
 import io
 import mmap
 import os
@@ -22,7 +23,8 @@ from umbel.client.environment import breakpoints, job_modules, shared_imports
 from umbel.client.environment.gpu_sharing import release_cache
 from umbel.client.environment.user_process import StartedBy, prepared
 from umbel.client.roles import SharedModel
-from umbel.client.scripts.start import ScriptStart
+from umbel.client.scripts.start import EXIT_SIGNAL, ScriptStart
+from umbel.common.contracts import exit_codes
 from umbel.common.contracts.failure_codes import CLOSED_AFTER_ERROR
 from umbel.common.contracts.failure_report import CODE, Failure, add_remedy
 from umbel.common.processes import forks, lifeline, scheduler
@@ -43,7 +45,26 @@ NO_LOOP = (
 ENDING_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 
 
+class Stopped(BaseException):
+    """Unwinds a script whose silo is being stopped, so that Python writes its open files."""
+
+
+def _stop(*_: object) -> None:
+    raise Stopped
+
+
 def main() -> int:
+    signal.signal(EXIT_SIGNAL, _stop)
+    try:
+        return _run_script()
+    except Stopped, KeyboardInterrupt:
+        return exit_codes.INTERRUPTED
+    finally:
+        signal.signal(EXIT_SIGNAL, signal.SIG_IGN)
+        gc.collect(0)  # or Python might close the layers of a new file in the wrong order, and drop its buffer
+
+
+def _run_script() -> int:
     lifeline.hold()
     forks.inherit()
     scheduler.survive_term()
@@ -83,7 +104,7 @@ def main() -> int:
             before_loop.enter_context(script._run.made.watching())
             _run_as_main(file)
             job_modules.remove_doubtful_bytecode()  # of what the loop has imported
-    except KeyboardInterrupt:
+    except Stopped, KeyboardInterrupt:
         raise
     except BaseException as error:
         if not isinstance(error, SystemExit) or error.code:

@@ -7,7 +7,7 @@ committed is repeated.
 
 import contextlib
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -63,6 +63,7 @@ class ScriptSettings:
         restarts: For a trial: the script is started again after each training, and at the top of each round.
         only_tests: For a comparison: the script validates trained models, and ignores the checkpoints in their states.
         has_checks: See `JobConstants`, also for ``salt``.
+        is_ending: See `ScriptProcess`.
     """
 
     started_by: StartedBy = StartedBy.SILO
@@ -74,6 +75,7 @@ class ScriptSettings:
     only_tests: bool = False
     has_checks: bool = False
     salt: int = 0
+    is_ending: Callable[[], bool] = bool
 
 
 class _TrialRestart(Exception):
@@ -367,7 +369,7 @@ class ScriptClient(Client):
             )
             start = describe_start(self._script, ctx.dataset.path or Path(), ctx, user_process, settings.dp_sgd)
             start = start._replace(checkpoints=self._store.folder, resumed=saved, shared=settings.shared)
-            process = ScriptProcess(start, state)
+            process = ScriptProcess(start, state, settings.is_ending)
             if self._started is None:
                 self._check_data(process, ctx)
             self._process = process

@@ -40,7 +40,11 @@ class ScriptCode(JobCode):
 
     def join_silo(self, setup: SiloSetup) -> SiloScript:
         settings = ScriptSettings(
-            gpu_ranks=setup.gpu_ranks, shared=setup.shared, dp_sgd=setup.dp_sgd, has_checks=setup.checks_script
+            gpu_ranks=setup.gpu_ranks,
+            shared=setup.shared,
+            dp_sgd=setup.dp_sgd,
+            has_checks=setup.checks_script,
+            is_ending=setup.is_ending,
         )
         store = DiskCheckpoints(setup.state, setup.silo, setup.rank)
         return SiloScript(self._script, ScriptClient(self._script, settings, store))

@@ -19,7 +19,7 @@ import numpy as np
 from umbel.client.environment import workdir
 from umbel.client.environment.gpu_sharing import has_gpus
 from umbel.client.environment.user_process import StartedBy, variables
-from umbel.client.scripts.start import ScriptStart
+from umbel.client.scripts.start import EXIT_SIGNAL, ScriptStart
 from umbel.common.contracts.failure_codes import look_up
 from umbel.common.contracts.failure_report import CODE, KILLED, MEMORY, describe_end
 from umbel.common.processes import forks
@@ -39,7 +39,7 @@ from umbel.script.messages import (
     Trained,
     Validated,
 )
-from umbel.sdk.api import FailedAfterLoop, ScriptFailed, Unsuitable, WrongResult
+from umbel.sdk.api import Done, FailedAfterLoop, ScriptFailed, Unsuitable, WrongResult
 from umbel.sdk.reported_metrics import Remark
 from umbel.sdk.step_counter import StepCounter
 from umbel.sizing.machine import name_memory_limit
@@ -47,6 +47,7 @@ from umbel.sizing.machine import name_memory_limit
 POLL_SECONDS = 0.02  # between two looks at whether the round is about to close
 END_SECONDS = 30.0  # for the exit handlers of a script that has come to its end
 EXIT_SECONDS = 5  # for a script that has failed, before it is killed
+STOP_SECONDS = 2.5  # the same for one that is stopped; its client waits only slightly longer
 LOG = "script.log"
 
 
@@ -64,9 +65,12 @@ class ScriptProcess:
     Args:
         folder: Where its working directory is, and in a simulation its output. With None, all that it writes is thrown
             away, unless it fails.
+        is_ending: Returns whether the silo or the simulation is being stopped. The script then gets a moment to write
+            what it has left in its open files.
     """
 
-    def __init__(self, start: ScriptStart, folder: Path | None) -> None:
+    def __init__(self, start: ScriptStart, folder: Path | None, is_ending: Callable[[], bool] = bool) -> None:
+        self._is_ending = is_ending
         simulated = start.process.started_by is StartedBy.SIMULATION
         self.ended = False
         self._last_answer = Nothing(ended=True)
@@ -87,9 +91,10 @@ class ScriptProcess:
         with theirs, open(os.devnull, "r+b") as null:
             stdin = None if self._has_terminal else null
             self._process = _spawn(start, theirs, (stdin, output if folder else null, errors))
-        # These run in reverse order: first kill, then wait.
+        # These run in reverse order: first ask, then kill, then wait.
         resources.callback(self._process.wait)
         resources.callback(self._process.kill)
+        resources.callback(_let_exit, self._process, is_ending)
         request = start._replace(process=replace(start.process, workdir=directory))
         starting = StepCounter()
         started = self._serve(request, {}, lambda *_: None, starting, lambda folder: None)
@@ -175,6 +180,8 @@ class ScriptProcess:
         while not self._connection.has_message(POLL_SECONDS):
             if self._process.poll() is not None and not self._connection.has_message():  # its workers keep it open
                 raise EOFError
+            if self._is_ending():
+                raise Done("the client is being stopped")
             if not counter.stopped and counter.stop_here():
                 self._connection.send(STOP)
         message = self._connection.receive()
@@ -192,6 +199,13 @@ class ScriptProcess:
         refused = SpoiledModel if message.spoils_model else FinalError if message.is_final else Unsuitable
         kind = refused if message.misuse else failed
         raise _attach_failure(kind(message.text), message.reason, message.exception)
+
+
+def _let_exit(process: BlockingFork | subprocess.Popen[bytes], is_ending: Callable[[], bool]) -> None:
+    if (is_ending() or isinstance(sys.exception(), KeyboardInterrupt)) and process.poll() is None:
+        with contextlib.suppress(ProcessLookupError, subprocess.TimeoutExpired):
+            os.kill(process.pid, EXIT_SIGNAL)
+            process.wait(STOP_SECONDS)
 
 
 def script_environment(started_by: StartedBy, first_gpu: int = 0) -> dict[str, str]:

@@ -1,5 +1,6 @@
 """The first message to a script's process."""
 
+import signal
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -14,6 +15,9 @@ from umbel.script.messages import Checkpoint, RankPlace
 from umbel.script.privacy import ScriptPrivacy
 from umbel.sdk.context import Context
 from umbel.sdk.data_names import DataNames
+
+# Makes a script exit. For the usual signals, scripts and trainers have handlers that go on to test or to save.
+EXIT_SIGNAL = signal.SIGVTALRM
 
 
 class ScriptStart(NamedTuple):

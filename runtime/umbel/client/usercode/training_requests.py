@@ -90,6 +90,7 @@ class TrainingRequests:
             shared=SharedModel(working, job.model),
             dp_sgd=make_dp_sgd_settings(job.noise, job.ranges) if job.noise else None,
             checks_script=job.checks_script,
+            is_ending=self._control.is_ending,
         )
         self._client = CheckedClient(
             self._code.join_silo(setup),
