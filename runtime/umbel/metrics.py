@@ -21,6 +21,7 @@ __all__ = [
     "Totals",
     "auc",
     "average_precision",
+    "bleu",
     "by_subgroup",
     "concordance",
     "dice",
@@ -29,9 +30,11 @@ __all__ = [
     "iou",
     "iou_by_case",
     "mean",
+    "mean_average_precision",
     "perplexity",
     "precision",
     "r2",
+    "ratio",
     "recall",
     "rmse",
     "stratified_auc",
@@ -120,6 +123,65 @@ def perplexity(losses: Any, counts: Any = 1) -> float:
         4.0
     """
     return metric_counts.perplexity(losses, counts)
+
+
+def ratio(numerators: Any, denominators: Any) -> float:
+    """Returns the sum of all silos' numerators over the sum of their denominators, such as a word error rate.
+
+    Args:
+        numerators: The numerator of each example, such as its wrong words, or their total.
+        denominators: The denominator of each example, such as the words of its reference, or their total. It may be 0,
+            as for a silent clip, whose errors still count.
+
+    Example:
+        >>> umbel.metrics.ratio([1, 0, 2], [4, 8, 0])  # 3 errors in 12 words
+        0.25
+    """
+    return metric_counts.ratio(numerators, denominators)
+
+
+def bleu(references: Any, outputs: Any, *, tokenize: str = "13a") -> float:
+    """Returns sacrebleu's BLEU of all silos' texts, from 0 to 100. The silos need the package sacrebleu.
+
+    Args:
+        references: The right text of each example, or a list of right texts.
+        outputs: The model's text for each example.
+        tokenize: The name of one of sacrebleu's tokenizers, such as ``"zh"`` for Chinese.
+
+    Example:
+        >>> round(umbel.metrics.bleu(["take one tablet a day"], ["take one tablet a week"]), 1)
+        66.9
+    """
+    from umbel.sdk.bleu_counts import measure_bleu
+
+    return measure_bleu(references, outputs, tokenize)
+
+
+def mean_average_precision(targets: Any, predictions: Any, *, num_classes: int, iou: float | None = None) -> float:
+    """Returns a detector's mAP on all silos' images, as COCO defines it. Missed objects lower it.
+
+    It is the mean over the classes that have an object in any silo. Images without objects or detections count too.
+
+    Args:
+        targets: A dict for each image, as for torchvision's detectors: ``boxes`` with the corners (x1, y1, x2, y2), or
+            six numbers in 3D, ``labels``, and optionally ``iscrowd``.
+        predictions: A dict for each image, with ``boxes``, ``labels``, and ``scores`` from 0 to 1. The 100 highest
+            scores of each class count. If another library has matched the detections, such as masks, give ``matched``
+            in place of all boxes. It has a row for each detection and a column for each threshold, with 1 for right,
+            0 for wrong and -1 for ignored.
+        num_classes: A number above every label, up to 100.
+        iou: The overlap that a right detection needs, such as 0.5 for mAP@50. By default, the result is the mean over
+            the ten thresholds from 0.5 to 0.95.
+
+    Example:
+        >>> target = {"boxes": [[0, 0, 10, 10], [20, 20, 30, 30]], "labels": [0, 1]}
+        >>> prediction = {"boxes": [[0, 0, 10, 9]], "labels": [0], "scores": [0.9]}  # misses class 1
+        >>> umbel.metrics.mean_average_precision([target], [prediction], num_classes=2, iou=0.5)
+        0.5
+    """
+    from umbel.sdk.detection_counts import measure_detections
+
+    return measure_detections(targets, predictions, num_classes, iou)
 
 
 def precision(labels: Any, predictions: Any, label: Label = None, *, multilabel: bool = False) -> float:

@@ -21,7 +21,7 @@ from umbel.sdk.metric_kinds import curves
 from umbel.sdk.metric_kinds.base import Floats
 from umbel.sdk.metric_kinds.histogram import bins_of
 from umbel.sdk.metric_kinds.layouts import CLASSES
-from umbel.sdk.metric_kinds.numbers import ConcordanceDifference, StratifiedAuc
+from umbel.sdk.metric_kinds.numbers import MAX_NUMBER, ConcordanceDifference, RatioOfSums, StratifiedAuc
 from umbel.sdk.metric_kinds.ratios import ClassRatio
 from umbel.sdk.metric_kinds.registry import find_kind
 from umbel.sdk.pooled import MEAN, Pooled
@@ -30,6 +30,7 @@ from umbel.tensors.layout import Array
 Label = int | Literal["macro", "foreground"] | None
 CurveLabel = int | Literal["macro", "weighted"] | None
 
+MAX_ROW_UNITS = 2**24  # that one row of a ratio counts as, so that their sum stays an exact float
 SCAN_AXES = 4  # cases, and three of space
 NOT_FINITE = "a value is not finite; drop such examples"
 MULTI_LABEL_METRICS = (*curves.MEASURES, "precision", "recall", "f1")
@@ -41,7 +42,7 @@ class NotFinite(UmbelError, ValueError):
     """A metric has got a NaN or an infinity. Under DP-SGD, that must not fail the evaluation of the other examples."""
 
 
-def _not_finite(name: str) -> NotFinite:
+def not_finite(name: str) -> NotFinite:
     return NotFinite(f"umbel.metrics.{name}: {NOT_FINITE}")
 
 
@@ -105,7 +106,7 @@ def _same_shape(name: str, labels: Any, outputs: Any) -> tuple[Array, Array]:
 def flat_pair(name: str, labels: Any, outputs: Any) -> tuple[Floats, Floats]:
     one, other = (array.astype(np.float64, copy=False).ravel() for array in _same_shape(name, labels, outputs))
     if not (np.isfinite(one).all() and np.isfinite(other).all()):
-        raise _not_finite(name)
+        raise not_finite(name)
     return one, other
 
 
@@ -155,6 +156,25 @@ def perplexity(losses: Any, counts: Any) -> Pooled:
     return metric
 
 
+def ratio(numerators: Any, denominators: Any) -> Pooled:
+    name = RatioOfSums.pattern
+    above, below = (np.atleast_1d(as_numbers(name, given)).astype(np.float64) for given in (numerators, denominators))
+    if above.shape != below.shape:
+        raise input_error(name, f"the shapes are {above.shape} and {below.shape}; pass one denominator per numerator")
+    if not (np.isfinite(above).all() and np.isfinite(below).all()):
+        raise not_finite(name)
+    if (below < 0).any():
+        raise input_error(name, "a denominator is negative; pass counts or amounts, such as each reference's words")
+    if not above.size:
+        return Pooled.empty(name)
+    if max(np.abs(above).max(), below.max()) >= MAX_NUMBER:
+        raise input_error(name, f"a value exceeds {MAX_NUMBER:g}; scale the values down")
+    cells = (np.ceil(np.minimum(below, MAX_ROW_UNITS)).sum(), (below == 0).sum(), above.sum(), below.sum())
+    metric = Pooled.of(name, dict(enumerate(map(float, cells))))
+    metric.rows = len(above)
+    return metric
+
+
 def by_class(name: str, labels: Any, predictions: Any, label: Label, *, multilabel: bool = False) -> Pooled:
     if multilabel:
         kind, truth, predicted = _read_multilabel(name, labels, predictions, label)
@@ -174,7 +194,7 @@ def by_class(name: str, labels: Any, predictions: Any, label: Label, *, multilab
     except confusion.NotAClass as error:
         remedy = 'convert scores to classes, and with more than two classes, pass label=CLASS or label="macro"'
         remedy += _suggest_multilabel(name) if labels.ndim == 2 else ""
-        raise (_no_classes(name, count, remedy) if error.finite else _not_finite(name)) from None
+        raise (_no_classes(name, count, remedy) if error.finite else not_finite(name)) from None
     one_image = labels.ndim > 2 and len(labels) == 1
     binary_mean = label in ("macro", "foreground") and all(max(divmod(key, CLASSES)) < 2 for key in cells)
     if binary_mean and not one_image:
@@ -246,7 +266,7 @@ def _read_multilabel(
         limit = curves.MAX_COLUMNS if name in curves.MEASURES else 9999
         raise input_error(name, f"there are {truth.shape[1]} labels; pass 1 to {limit} columns")
     if not (np.isfinite(truth).all() and np.isfinite(values).all()):
-        raise _not_finite(name)
+        raise not_finite(name)
     return kind, _classes(name, truth, 2, "convert uncertain or soft labels to 0 or 1"), values
 
 
@@ -324,7 +344,7 @@ def _one_vs_rest(name: str, labels: Any, scores: Any, label: CurveLabel) -> Pool
             name, f"the shapes are {labels.shape} and {scores.shape}; {remedy}{_suggest_multilabel(name)}"
         )
     if not (np.isfinite(labels).all() and np.isfinite(scores).all()):
-        raise _not_finite(name)
+        raise not_finite(name)
     count = scores.shape[1]
     labels = _classes(name, labels.ravel(), count, "pass one column of probabilities per class")
     if isinstance(label, int | np.integer) and 0 <= label < count:

@@ -98,6 +98,7 @@ def require_noise_support(name: str, value: Pooled) -> None:
     kind = find_kind(value.kind)
     if value.subgroups or (kind and not kind.allows_noise):
         raise Unsuitable(
-            f"metric {name}: by_subgroup, stratified_auc, minus and multilabel=True do not work with "
-            "spec.privacy.differentialPrivacy; report a metric of one label, such as umbel.metrics.auc"
+            f"metric {name}: mean_average_precision, ratio, bleu, perplexity, by_subgroup, stratified_auc, minus and "
+            "multilabel=True do not work with spec.privacy.differentialPrivacy; report a mean, or a metric of one "
+            "label, such as umbel.metrics.auc"
         )

@@ -1,6 +1,6 @@
 """Splits a silo's examples by the levels of each variable, for `umbel.metrics.by_subgroup`."""
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from numbers import Real
 from typing import Any
 
@@ -26,7 +26,7 @@ def measure_subgroups(
         raise input_error(NAME, "pass the function and then its arrays, as in by_subgroup(auc, labels, scores, …)")
     if not (hasattr(groups, "items") and getattr(groups, "ndim", 2) == 2 and len(groups.keys())):
         raise input_error(NAME, 'groups must map each variable to its values, as in groups={"sex": sex}')
-    arrays = [as_numbers(NAME, array) for array in arrays]
+    arrays = [_as_rows(array) for array in arrays]
     by_example = {name: as_numbers(NAME, option) for name, option in options.items() if np.ndim(option)}
     _check_lengths({f"array {number}": array for number, array in enumerate(arrays, 1)} | by_example, groups)
 
@@ -55,6 +55,17 @@ def measure_subgroups(
                 subgroups[variable][level] = part
     overall.subgroups = subgroups
     return overall
+
+
+def _as_rows(values: Any) -> Any:
+    """Returns an array whose rows can be selected. Texts, and the dicts of a detector, stay as they are."""
+    is_list = (
+        isinstance(values, Collection) and not isinstance(values, str | Mapping) and getattr(values, "ndim", 1) > 0
+    )
+    first = next(iter(values), None) if is_list else None
+    if isinstance(first, list | tuple) and first:  # several references for one text
+        first = first[0]
+    return np.fromiter(values, object, len(values)) if isinstance(first, str | Mapping) else as_numbers(NAME, values)
 
 
 def _check_lengths(arrays: Mapping[str, Any], groups: Mapping[str, Any]) -> None:

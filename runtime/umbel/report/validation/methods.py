@@ -24,6 +24,10 @@ BY_FUNCTION = {
     "hospitals, so it also reflects differences between them.",
     "stratified_auc": "The center-adjusted AUC is the mean of the silos' own AUCs, weighted by their events.",
     "concordance": "The concordance index counts only pairs within a silo.",
+    "mean_average_precision": "The mean average precision follows COCO's definition, and was computed from pooled "
+    "histograms of the detections' scores.",
+    "ratio": "A ratio divides the sum of all silos' numerators by the sum of their denominators.",
+    "bleu": "BLEU was computed from the pooled counts of n-grams, as sacrebleu does for one corpus.",
 }
 # These are looked up by the whole kind, and then by its function.
 INTERVALS_BY_KIND = {

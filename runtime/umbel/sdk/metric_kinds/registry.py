@@ -4,14 +4,26 @@ import functools
 import re
 
 from umbel.sdk.metric_kinds.base import MetricKind
+from umbel.sdk.metric_kinds.bleu import Bleu
 from umbel.sdk.metric_kinds.curves import BinaryCurve, MultiLabelCurve, OneVsRest
+from umbel.sdk.metric_kinds.detection import MeanAveragePrecision
 from umbel.sdk.metric_kinds.layouts import MaskedLayout
-from umbel.sdk.metric_kinds.numbers import R2, Concordance, ConcordanceDifference, Mean, Perplexity, Rmse, StratifiedAuc
+from umbel.sdk.metric_kinds.numbers import (
+    R2,
+    Concordance,
+    ConcordanceDifference,
+    Mean,
+    Perplexity,
+    RatioOfSums,
+    Rmse,
+    StratifiedAuc,
+)
 from umbel.sdk.metric_kinds.ratios import ClassRatio, MultiLabelRatio
 
 KINDS: tuple[type[MetricKind], ...] = (
     Mean,
     Perplexity,
+    RatioOfSums,
     Rmse,
     R2,
     Concordance,
@@ -22,6 +34,8 @@ KINDS: tuple[type[MetricKind], ...] = (
     BinaryCurve,
     OneVsRest,
     MultiLabelCurve,
+    MeanAveragePrecision,
+    Bleu,
 )
 PLAIN = ""  # in place of a kind: a plain number, which is averaged over the silos
 
