@@ -79,7 +79,8 @@ class Run:
 
     @property
     def history(self) -> list[dict[str, Any]]:
-        """One row for each round, for `pandas.DataFrame`. A metric that was not measured is missing."""
+        """One row for each round, for `pandas.DataFrame`. A metric that was not measured is missing. A metric that
+        has the name of another column gets a prefix, as in ``metric round``."""
         return [_row(record) for record in records.read(RunDirectory.open(self.path).history)]
 
     @property
@@ -476,7 +477,7 @@ def check_not_importing(function: str) -> None:
 
 
 def _row(record: records.Record) -> dict[str, Any]:
-    return {
+    facts = {
         "round": record.round,
         "attempt": record.attempt,
         "committed": record.committed,
@@ -487,7 +488,11 @@ def _row(record: records.Record) -> dict[str, Any]:
         "bytesDown": record.bytes_down,
         **{f"evaluation{name.title()}": count for name, count in record.evaluation.items()},
         **({} if record.epsilon is None else {"epsilon": record.epsilon}),
-        **records.labelled(record),
+    }
+    taken = {*facts, "epsilon", "evaluationSilos", "evaluationMissing", "evaluationExamples"}
+    return {
+        **facts,
+        **{records.name_column(name, taken): value for name, value in records.labelled(record).items()},
         **{f"{name} noise": deviation for name, deviation in record.noise.items()},
         **records.spread_columns(record),
     }

@@ -7,18 +7,22 @@ from umbel.aggregation.metric_total import accuracy_interval
 from umbel.common.console_table import format_table
 from umbel.common.contracts.gain_baselines import ALONE, BEST_ALONE, INITIAL, name_gain
 from umbel.privacy.counts import ACCURACY
-from umbel.report.metric_notes import list_caveats
+from umbel.report.metric_notes import list_caveats, may_be_auc
 from umbel.report.models import name_model, select_results
 from umbel.report.parts import section, table
-from umbel.report.records import ONLY_LOSS, Record, SiloResults, find_last_complete, incomplete
+from umbel.report.records import ONLY_LOSS, Record, SiloResults, find_last_complete, incomplete, name_column
 from umbel.report.validation.estimates import VALUE, choose_decimals, estimate_lines, format_count, list_silo_estimates
 
 TEST_SILOS_NOTE = "Test silos took no part in training or model selection in this job."
-CELLS_NOTE = (
-    "Brackets show 95% confidence intervals: DeLong for the AUC, Student's t for a mean, and Wilson-based otherwise. "
-    "A mean over classes uses the mean of the classes' limits. A dash marks a value that is undefined, not reported, "
-    "below the privacy threshold, or withheld to protect another silo that is below the threshold."
+INTERVALS_NOTE = (
+    "Brackets show 95% confidence intervals: {auc}Student's t for a mean, and Wilson-based otherwise. A mean over "
+    "classes uses the mean of the classes' limits."
 )
+DASH_NOTE = (
+    "A dash marks a value that is undefined, not reported, below the privacy threshold, or withheld to protect another "
+    "silo that is below the threshold."
+)
+FIRST_COLUMNS = ("silo", "role", "examples")
 FOOTER = "Every silo named here has consented to per-silo results. All other numbers are pooled."
 CALIBRATION_HINT = "Each test silo's calibration is in the report, and in estimates-by-silo.csv of its export."
 ROLES = {"Train": "training", "Evaluate": "test"}
@@ -94,11 +98,11 @@ def rows_of(record: Record, initial: Record | None = None) -> list[list[str]]:
         results = _add_initial_values(results, initial)
     titles = {}  # each metric's own column, and then those of its baselines
     for name in names:
-        titles[name] = name
+        titles[name] = name_column(name, (*FIRST_COLUMNS, *COLUMNS.values()))
         for base, title in COLUMNS.items():
             if (key := name_gain(base, name)) in compared:
                 titles[key] = title.format(metric=name)
-    rows = [["silo", "role", "examples", *titles.values()]]
+    rows = [[*FIRST_COLUMNS, *titles.values()]]
     for silo, own in results:
         examples = _describe_examples(own)
         rows.append([silo, ROLES.get(own.role, own.role), examples, *(_cell(own, name) for name in titles)])
@@ -139,8 +143,12 @@ def name_table(record: Record, records: Sequence[Record]) -> str:
 
 
 def explain_table(record: Record) -> str:
-    notes = [TEST_SILOS_NOTE, CELLS_NOTE] if record.external or record.test_silos else [CELLS_NOTE]
-    return " ".join([*notes, *(f"Note that {text}." for text in list_caveats(record))])
+    notes = [TEST_SILOS_NOTE] if record.external or record.test_silos else []
+    with_interval = [(name, own) for _, own in _list_results(record) for name in own.intervals]
+    if with_interval:
+        has_auc = any(may_be_auc(name, own.kinds.get(name), record.pooled.get(name, {})) for name, own in with_interval)
+        notes.append(INTERVALS_NOTE.format(auc="DeLong for the AUC, " * has_auc))
+    return " ".join([*notes, DASH_NOTE, *(f"Note that {text}." for text in list_caveats(record))])
 
 
 def by_silo_sections(records: Sequence[Record], initial: Record | None) -> Iterator[str]:

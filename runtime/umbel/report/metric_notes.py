@@ -4,6 +4,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
 
 from umbel.aggregation.metric_total import FEWER_EXAMPLES, OWN_COUNT
+from umbel.privacy.counts import ACCURACY
 from umbel.report.records import Record
 from umbel.sdk.metric_kinds.histogram import TOLERANCE
 from umbel.sdk.metric_kinds.numbers import Concordance
@@ -50,6 +51,13 @@ def describe_labels(labels: Mapping[str, str]) -> list[str]:
     }
     names = {label: ", ".join(name for name in labels if labels[name] == label) for label in openings}
     return [f"{openings[label]}: {listed}." for label, listed in names.items() if listed]
+
+
+def may_be_auc(name: str, kind: str | None, details: Mapping[str, Any]) -> bool:
+    """Whether a metric with an interval can be an AUC. The training silos' results do not have their kinds."""
+    if kind is not None:
+        return kind.partition(":")[0] in ("auc", "stratified_auc")
+    return name != ACCURACY and "matrix" not in details
 
 
 def describe_caveats(

@@ -3,14 +3,44 @@
 from collections.abc import Iterator, Sequence
 
 from umbel.report.parts import section, table
-from umbel.report.records import LOSS, Record, evaluated_metrics, find_last_complete, incomplete, incomplete_test
+from umbel.report.records import (
+    LOSS,
+    Record,
+    evaluated_metrics,
+    find_last_complete,
+    incomplete,
+    incomplete_test,
+    name_column,
+)
 
 CHOSEN = "spec.model.keep selected the best of the trained models, so the value of the selection metric is optimistic."
+NOT_COMPARED = (
+    "spec.model.keep compares only evaluations by the same silos. Other rounds lacked a silo, so their models may be "
+    "better than the kept one."
+)
+EVALUATE_AGAIN = "An evaluation job can measure all metrics of the final model."
 
 
 def find_best(records: Sequence[Record]) -> Record | None:
     """Returns the round whose model is kept. ``best`` marks each round that was the best one at its time."""
     return next((record for record in reversed(records) if record.best), None)
+
+
+def _has_uncompared_rounds(best: Record, records: Sequence[Record]) -> bool:
+    """Whether a trained model could not compete with the kept one, because fewer silos have evaluated it."""
+    missing = best.evaluation.get("missing", 0)
+    return any(record.round and record.evaluation.get("missing", 0) > missing for record in records)
+
+
+def explain_choice(records: Sequence[Record]) -> list[str]:
+    """Returns what a reader has to know about the kept model, and about the last one if its metrics are withheld."""
+    notes = []
+    if best := find_best(records):
+        notes.append(NOT_COMPARED if _has_uncompared_rounds(best, records) else CHOSEN)
+    committed = [record for record in records if record.committed]
+    if any(last.shows_only_loss or last.test_shows_only_loss for last in committed[-1:]):
+        notes.append(EVALUATE_AGAIN)
+    return notes
 
 
 def select_results(candidates: Sequence[Record], records: Sequence[Record]) -> list[Record]:
@@ -30,7 +60,11 @@ def name_model(record: Record, records: Sequence[Record]) -> str:
         return "initial model"
     roles = []
     if record is find_best(records):
-        roles.append("best")
+        roles.append("kept" if _has_uncompared_rounds(record, records) else "best")
+    if record.restored_round:
+        return f"{' and '.join([*roles, 'restored'])} model (round {record.restored_round})"
+    if record.is_closing:
+        return f"{' and '.join([*roles, 'final'])} model (closing round)"
     if not any(other.committed and other.round > record.round for other in records):
         roles.append("last")
     return f"{' and '.join(roles)} model (round {record.round})" if roles else f"model of round {record.round}"
@@ -48,15 +82,15 @@ def tabulate_models(records: Sequence[Record]) -> list[list[str]]:
         ]
         for record in shown
     ]
-    return [["model", *names], *rows]
+    return [["model", *(name_column(name, ["model"]) for name in names)], *rows]
 
 
 def models_section(records: Sequence[Record]) -> Iterator[str]:
     """Yields the table that compares the models, unless the job knows only its last one."""
     titles, *rows = tabulate_models(records)
-    best = find_best(records)
-    if len(rows) > 1 or best is not None:
-        yield section("Models", CHOSEN if best else "", [f'<figure class="wide">{table(titles, rows)}</figure>'])
+    notes = explain_choice(records)
+    if len(rows) > 1 or notes:
+        yield section("Models", " ".join(notes), [f'<figure class="wide">{table(titles, rows)}</figure>'])
 
 
 def _format_value(record: Record, name: str) -> str:

@@ -20,7 +20,17 @@ from umbel.report.model_record import record_section
 from umbel.report.models import models_section, name_model
 from umbel.report.parts import AGGREGATES_ONLY, figure, flat_curve, header, one_line, page, section, table
 from umbel.report.pooled import pooled_section
-from umbel.report.records import LOSS, OUTCOMES, Record, final, incomplete, labelled, metric_names, until_restored
+from umbel.report.records import (
+    LOSS,
+    OUTCOMES,
+    Record,
+    final,
+    incomplete,
+    labelled,
+    metric_names,
+    name_column,
+    until_restored,
+)
 from umbel.report.scaling import Scaling, scaling_section
 from umbel.report.silos import silos_section
 from umbel.report.units import in_bytes, in_grams, in_kwh, in_percent, in_rounds, in_seconds
@@ -46,6 +56,7 @@ ONE_POPULATION = (
 )
 SECURE_AGGREGATION = "secure aggregation"  # among the settings
 MODE = "mode"  # among the settings, if the members do not wait for each other
+CLOSING = "closing round"
 TENTHS = ("lowestTenth", "highestTenth")
 GATHER_SHOWN = 3  # a wait for members is shown if it took at most this many times the rest of a round
 
@@ -129,7 +140,9 @@ def _subtitle(report: Report) -> str:
     if not name.isalpha():
         return _sentence(report.reason)
     if report.outcome == job_states.COMPLETE and name in ENDINGS:
-        rounds = in_rounds(max((record.round for record in report.records if record.committed), default=0))
+        committed = [record for record in report.records if record.committed]
+        rounds = in_rounds(max((record.round for record in committed if not record.is_closing), default=0))
+        rounds += f" and a {CLOSING}" * any(record.is_closing for record in committed)
         ending = ENDINGS[name].format(rounds).replace("all 1 round", "1 round")
         if report.total == 0:
             ending = "The model was evaluated without training."
@@ -165,6 +178,8 @@ def _summarize_training(report: Report) -> list[tuple[str, str]]:
     values = final(until_then)
     noise = {name: f" ± {width:.2g}" for r in committed[-1:] for name, width in r.noise.items()}
     model = f"model of round {restored}" if restored else "last model" if report.total != 0 else "initial model"
+    if not restored and committed and committed[-1].is_closing:
+        model = "final model"
     remarks = next((incomplete(record) for record in reversed(until_then) if record.committed), [])
     model = ", ".join([model, *remarks])
     shown = [
@@ -176,7 +191,7 @@ def _summarize_training(report: Report) -> list[tuple[str, str]]:
     busy = sum(sum(r.seconds.values()) for r in records)
     up = sum(r.bytes_up for r in records)
     down = sum(r.bytes_down for r in records)
-    rounds = str(len({r.round for r in committed}))  # a restore can commit a round twice
+    rounds = str(len({r.round for r in committed if not r.is_closing}))  # a restore can commit a round twice
     if report.total and split_reason(report.reason)[0] != reasons.SCRIPTS_ENDED:  # then the total was only a cap
         rounds += f" of {report.total}"
     shown += [
@@ -208,15 +223,10 @@ def _curves(records: Sequence[Record], labels: Mapping[str, str]) -> Iterable[st
     figures = []
     flat = []
     for name in metric_names(records):
-        phases = (
-            ("evaluate", [(r.round, r.evaluate[name]) for r in records if name in r.evaluate]),
-            ("train", [(r.round, r.train[name]) for r in records if name in r.train]),
-        )
-        series = [Series(phase, f"c-{phase}", points) for phase, points in phases if points]
-        tested = [(r.round, r.test[name]) for r in records if name in r.test]
-        if tested:
-            series.append(Series("central test set", "c-variant-3", tested))
-        line = flat_curve(name, series)
+        series = _list_series(name, records)
+        if not series:
+            continue
+        line = flat_curve(name, series, _describe_flat(series, records))
         if line:
             flat.append(line)
         else:
@@ -226,6 +236,31 @@ def _curves(records: Sequence[Record], labels: Mapping[str, str]) -> Iterable[st
         training = ["Training metrics are averaged over the silos."] if any(record.train for record in records) else []
         note = " ".join(["Metrics by round.", *describe_labels(labels), *training])
         yield section("Learning curve", note + start, [*figures, *flat])
+
+
+def _list_series(name: str, records: Sequence[Record]) -> list[Series]:
+    """Returns a metric's curves. A closing round does not train, so it is on no curve, but is a point of its own."""
+    trained = [r for r in records if not r.is_closing]
+    measured = [r for r in records if r.is_closing and name in r.evaluate and name not in r.kept_metrics]
+    closing = [(r.restored_round or r.round, r.evaluate[name]) for r in measured]
+    series = (
+        Series(CLOSING, "c-variant-4", closing),  # the first is drawn on top
+        Series("evaluate", "c-evaluate", [(r.round, r.evaluate[name]) for r in trained if name in r.evaluate]),
+        Series("train", "c-train", [(r.round, r.train[name]) for r in trained if name in r.train]),
+        Series("central test set", "c-variant-3", [(r.round, r.test[name]) for r in trained if name in r.test]),
+    )
+    return [curve for curve in series if curve.points]
+
+
+def _describe_flat(series: Sequence[Series], records: Sequence[Record]) -> str:
+    """Returns what can be said of a metric whose published values are all equal."""
+    rounds = {round for curve in series if curve.name != CLOSING for round, _ in curve.points}
+    if not rounds:
+        return "was published only for the final model"
+    if len(rounds) == 1:
+        return f"was published only for round {min(rounds)}"
+    is_withheld = any(r.committed and r.withheld and not r.is_closing and r.round not in rounds for r in records)
+    return f"was equal in the {len(rounds)} rounds that published it" if is_withheld else "was constant"
 
 
 def _spreads(records: Sequence[Record]) -> Iterable[str]:
@@ -255,7 +290,7 @@ def _rounds(report: Report) -> Iterable[str]:
     records = report.records
     if not records:
         return
-    labels = [str(r.round) if r.committed else f"{r.round} (attempt {r.attempt}, abandoned)" for r in records]
+    labels = [_name_round(r) if r.committed else f"{r.round} (attempt {r.attempt}, abandoned)" for r in records]
     times, shown = _phases_shown(records)
     phases = [Series(p, f"c-{p}", [(i, r.seconds[p]) for i, r in enumerate(records)]) for p in shown]
     phases = [s for s in phases if any(v for _, v in s.points)]
@@ -294,6 +329,10 @@ def _rounds(report: Report) -> Iterable[str]:
         yield '<p class="note">Some metrics are withheld because they cover too few silos or examples.</p>'
 
 
+def _name_round(record: Record) -> str:
+    return "closing" if record.is_closing else str(record.round)
+
+
 def _in_words(series: Sequence[Series], unit: Callable[[float], str]) -> str:
     """Describes a chart whose bars are equal, and otherwise returns nothing. The first bar may differ, since that round
     also moves the initial model."""
@@ -320,14 +359,15 @@ def _phases_shown(records: Sequence[Record]) -> tuple[str, Sequence[str]]:
 
 def _table(records: Sequence[Record], listed: int) -> str:
     names = list(dict.fromkeys(name for r in records for name in labelled(r)))
-    head = ["round", "updates", "examples", "seconds", "up", "down", *names]
+    head = ["round", "updates", "examples", "seconds", "up", "down"]
+    head += [name_column(name, head) for name in names]
     rows = []
     for r in records:
         values = labelled(r)
         of = f"{listed} ({r.invited} invited)" if listed > r.invited else str(r.invited)
         arrived = f"{r.counts['full'] + r.counts['partial']} of {of}"
         cells = [
-            str(r.round) if r.committed else f"{r.round} abandoned{': ' + r.reason if r.reason else ''}",
+            _name_round(r) if r.committed else f"{r.round} abandoned{': ' + r.reason if r.reason else ''}",
             arrived,
             "–" if r.examples is None else f"{r.examples:,}",
             in_seconds(sum(r.seconds.values())),

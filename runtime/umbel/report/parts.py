@@ -51,7 +51,7 @@ def one_line(text: str) -> str:
     return f'<figure class="wide same">{html.escape(text)}</figure>'
 
 
-def flat_curve(metric: str, series: Sequence[Series]) -> str:
+def flat_curve(metric: str, series: Sequence[Series], verdict: str = "was constant") -> str:
     """Returns `one_line` for a learning curve in which each series has only one value, and otherwise nothing."""
     described = []
     for curve in series:
@@ -59,7 +59,7 @@ def flat_curve(metric: str, series: Sequence[Series]) -> str:
         if not math.isclose(min(values), max(values)):  # a mean's last bits depend on the order of its terms
             return ""
         described.append(f"{number(min(values))} ({curve.name})")
-    return one_line(f"{metric} was constant: {', '.join(described)}.") if described else ""
+    return one_line(f"{metric} {verdict}: {', '.join(described)}.") if described else ""
 
 
 def table(titles: Iterable[str], rows: Iterable[Iterable[str]]) -> str:

@@ -8,7 +8,7 @@ from typing import Any
 from umbel.aggregation.score_noise import compute_noise_variance
 from umbel.report import charts
 from umbel.report.charts import Series
-from umbel.report.metric_notes import describe_caveats
+from umbel.report.metric_notes import describe_caveats, may_be_auc
 from umbel.report.models import name_model, select_results
 from umbel.report.parts import figure, section, table
 from umbel.report.records import Record, incomplete
@@ -16,13 +16,13 @@ from umbel.sdk.metric_kinds.intervals import wilson
 from umbel.sdk.metric_kinds.score_groups import NOISE
 
 DIAGONAL = Series("diagonal", "c-gather", [(0.0, 0.0), (1.0, 1.0)])
-NOTE = (
-    "Intervals and bands are 95% confidence intervals: DeLong for the AUC, and Wilson otherwise. Scores are merged "
-    "into groups. A matrix has no cell below the privacy threshold (–), although the metrics can imply its count."
-)
-NOISY_GROUPS = " The curves' counts have noise for privacy, which the bands include."
+AUC_INTERVALS = "Intervals and bands are 95% confidence intervals: DeLong for the AUC, and Wilson otherwise."
+WILSON_INTERVALS = "Intervals are Wilson's 95% confidence intervals."
+GROUPS = "Scores are merged into groups."
+MATRIX = "A matrix has no cell below the privacy threshold (–), although the metrics can imply its count."
+NOISY_GROUPS = "The curves' counts have noise for privacy, which the bands include."
 NO_INTERVAL = (
-    " A metric has no interval if Umbel does not support intervals for its type, or if the examples of a class or "
+    "A metric has no interval if Umbel does not support intervals for its type, or if the examples of a class or "
     "label are below the privacy threshold."
 )
 
@@ -35,7 +35,9 @@ def pooled_section(records: Sequence[Record]) -> Iterator[str]:
             [name, f"{shown.evaluate[name]:.4g}", " to ".join(f"{end:.3f}" for end in pooled.get("interval", ()))]
             for name, pooled in shown.pooled.items()
         ]
-        figures = [figure("Values", table(["metric", "value", "interval"], rows), [])]
+        columns = 3 if any(interval for *_, interval in rows) else 2
+        values = table(["metric", "value", "interval"][:columns], [row[:columns] for row in rows])
+        figures = [figure("Values", values, [])]
         for part, draw in (("matrix", draw_confusion), ("groups", _curves)):
             names: dict[str, list[str]] = {}  # metrics of the same predictions share their figures
             for name in (name for name, pooled in shown.pooled.items() if part in pooled):
@@ -43,9 +45,19 @@ def pooled_section(records: Sequence[Record]) -> Iterator[str]:
             figures += [made for same in names.values() for made in draw(", ".join(same), shown.pooled[same[0]])]
         # An untrained model often gives all examples the same score, which is no fault.
         notices = describe_caveats(shown.pooled, shown.omitted) if shown.round or len(records) == 1 else ()
-        note = NOTE if all("interval" in pooled for pooled in shown.pooled.values()) else NOTE + NO_INTERVAL
-        note += NOISY_GROUPS if any(pooled.get(NOISE) for pooled in shown.pooled.values()) else ""
-        yield section(f"Pooled data: {model}", note + "".join(f" Note that {text}." for text in notices), figures)
+        notes = [*_explain_figures(shown.pooled), *(f"Note that {text}." for text in notices)]
+        yield section(f"Pooled data: {model}", " ".join(notes), figures)
+
+
+def _explain_figures(pooled: Mapping[str, Mapping[str, Any]]) -> Iterator[str]:
+    """Yields a sentence for each kind of interval and figure that the section has."""
+    if with_interval := [name for name, details in pooled.items() if "interval" in details]:
+        yield AUC_INTERVALS if any(may_be_auc(name, None, pooled[name]) for name in with_interval) else WILSON_INTERVALS
+    for part, sentence in (("groups", GROUPS), ("matrix", MATRIX), (NOISE, NOISY_GROUPS)):
+        if any(details.get(part) for details in pooled.values()):
+            yield sentence
+    if len(with_interval) < len(pooled):
+        yield NO_INTERVAL
 
 
 def draw_confusion(names: str, details: Mapping[str, Any]) -> Iterator[str]:

@@ -3,7 +3,7 @@
 import json
 import math
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -143,6 +143,7 @@ class Record:
     idle_seconds: Mapping[str, float] = field(default_factory=dict)
     away_seconds: float = 0.0
     absent: int = 0  # silos that every round asks, and that were not there to be invited
+    is_closing: bool = False  # a script's closing round, which does not train
     restored_round: int = 0  # the one whose model this closing round has brought back
     omitted: Mapping[str, int] = field(default_factory=dict)  # training silos that are not behind a pooled value
     subgroups: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)  # see `umbel.aggregation.subgroup_rows`
@@ -199,6 +200,7 @@ def parse(data: Mapping[str, Any]) -> Record:
         started=float(data.get("started") or 0.0),
         invited=int(data.get("invited") or 0),
         absent=int(data.get("absent") or 0),
+        is_closing=bool(data.get("closing") or data.get("restoredRound")),
         restored_round=int(data.get("restoredRound") or 0),
         examples=None if examples is None else int(examples),
         update_norm=None if norm is None else float(norm),
@@ -362,6 +364,11 @@ def labelled(record: Record) -> Mapping[str, float]:
     training = {f"training {name}": value for name, value in record.train.items() if name not in record.evaluate}
     evaluation = {name: record.evaluate[name] for name in sorted(record.evaluate, key=lambda n: (n != LOSS, n))}
     return evaluation | _tested(record) | dict(sorted(training.items()))
+
+
+def name_column(metric: str, taken: Collection[str]) -> str:
+    """Returns the title of a metric's column in a table whose other columns have the titles ``taken``."""
+    return f"metric {metric}" if metric in taken else metric
 
 
 def _tested(record: Record) -> dict[str, float]:

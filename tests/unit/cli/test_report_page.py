@@ -6,9 +6,10 @@ from html.parser import HTMLParser
 
 import pytest
 
+from umbel import api
+from umbel.report import by_silo, records
 from umbel.report import charts as report_charts
 from umbel.report import page as report_page
-from umbel.report import records
 from umbel.report.charts import Series
 from umbel.report.records import Record
 
@@ -200,3 +201,31 @@ def test_measured_energy_stands_beside_the_estimate() -> None:
     assert "measured for this whole machine during the job" in page
     assert "500 Wh" in page
     assert "measured" not in report(history(3)).replace("Estimated, not measured", "")
+
+
+def test_a_closing_round_is_not_drawn_or_counted_as_training() -> None:
+    *trained, last = (replace(record, evaluate={"wer": 0.1 * record.round}, train={}) for record in history(4))
+    closing = replace(last, is_closing=True, restored_round=2, evaluate={"wer": 0.2}, pooled={"wer": {}})
+    page = report([*trained, closing], reason="ScriptsEnded")
+    assert "The scripts finished after 3 rounds and a closing round." in page
+    assert "<dt>rounds</dt><dd>3</dd>" in page
+    assert "Pooled data: restored model (round 2)" in page
+    assert "round 2: closing round 0.2" in page
+    assert not [words for words in ("round 4", "last model", "AUC", "matrix") if words in page]
+
+
+def test_withheld_metrics_are_not_called_constant_and_their_only_round_not_best() -> None:
+    first, *later = history(3)
+    lacking = {"evaluation": {"silos": 3, "missing": 1}, "withheld": {"missing_silo": 1}, "evaluate": {"loss": 1.0}}
+    page = report([replace(first, best=True), *(replace(record, **lacking) for record in later)])
+    assert "accuracy was published only for round 1: 0.5 (evaluate)." in page
+    assert "kept model (round 1)" in page
+    assert "An evaluation job can measure all metrics of the final model." in page
+    assert not [words for words in ("constant", "best") if words in page]
+
+
+def test_a_metric_does_not_replace_a_column_of_the_same_name() -> None:
+    own = records.SiloResults("Train", 40, {"examples": 0.5}, {})
+    record = replace(history(1)[0], evaluate={"round": 0.25}, by_silo={"a": own})
+    assert {key: api._row(record)[key] for key in ("round", "metric round")} == {"round": 1, "metric round": 0.25}
+    assert by_silo.rows_of(record)[0] == ["silo", "role", "examples", "metric examples", "round"]

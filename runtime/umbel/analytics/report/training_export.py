@@ -134,7 +134,7 @@ def _export_numbers(name: str, rows: Table, notes: Sequence[str]) -> ExportedFil
 def _export_metrics(records: Sequence[Record], labels: Mapping[str, str]) -> Iterator[ExportedFile]:
     rows = models.tabulate_models(records)
     if len(rows[0]) > 1:
-        chosen = [models.CHOSEN] if models.find_best(records) else []
+        chosen = models.explain_choice(records)
         caveats = (f"Note that {text}." for text in list_caveats(records[-1]))
         yield _export_table("metrics", rows, ["Metrics of the models", *describe_labels(labels), *caveats, *chosen])
 
