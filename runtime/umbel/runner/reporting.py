@@ -1,5 +1,6 @@
 """Writes the report of a run from the files in its directory."""
 
+import re
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
@@ -133,7 +134,18 @@ def _origin(run: RunDirectory) -> Iterator[tuple[str, str]]:
     if run.facts.partitions:
         yield "partition digest", ", ".join(digest[:DIGITS] for digest in run.facts.partitions)
     if run.facts.versions:
-        yield "versions", ", ".join(f"{name} {version}" for name, version in run.facts.versions.items())
+        shown = {"python", "umbel", "numpy", *_read_requirements(Path(run.facts.source))}
+        versions = [f"{name} {version}" for name, version in run.facts.versions.items() if name.lower() in shown]
+        others = " (other installed frameworks are in run.json)" * (len(versions) < len(run.facts.versions))
+        yield "versions", ", ".join(versions) + others
+
+
+def _read_requirements(folder: Path) -> list[str]:
+    """Returns the names of the packages that a job asks for."""
+    try:
+        return re.findall(r"^\s*([\w.-]+)", (folder / "requirements.txt").read_text("utf-8", "replace").lower(), re.M)
+    except OSError:
+        return []
 
 
 def settings(job: FederatedJob) -> Iterator[tuple[str, str]]:

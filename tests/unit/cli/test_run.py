@@ -240,6 +240,17 @@ def test_report_from_the_history_a_server_left(folder: Path) -> None:
     assert "Complete" in page
 
 
+def test_the_report_lists_only_the_frameworks_that_the_job_requires(folder: Path) -> None:
+    (folder / "requirements.txt").write_text("# jax\nTorch>=2.9\n")
+    run = RunDirectory.create(folder / "run", folder / "job.yaml", {})
+    run.facts.versions = {"Python": "3.14.0", "torch": "2.9.0", "jax": "0.7.1"}
+    run.save()
+    run.server_state.mkdir(parents=True)
+    run.history.write_text(json.dumps({"round": 1}) + "\n")
+    assert invoke("report", str(run.path)).exit_code == 0
+    assert "<dd>Python 3.14.0, torch 2.9.0 (other installed frameworks are in run.json)</dd>" in run.report.read_text()
+
+
 def test_a_run_that_was_stopped_gives_its_newest_model_and_can_be_resumed(folder: Path) -> None:
     run = RunDirectory.create(folder / "run", folder / "job.yaml", {})
     models = [run.server_state / f"checkpoints/checkpoint-00000{round}/model.safetensors" for round in (0, 1)]
