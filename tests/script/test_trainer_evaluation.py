@@ -62,6 +62,8 @@ def make_model(kind: str = "causal") -> Any:
     if kind == "seq2seq":
         size = {"d_model": 8, "d_kv": 4, "d_ff": 8, "num_layers": 1, "num_heads": 1, "decoder_start_token_id": 0}
         return transformers.T5ForConditionalGeneration(transformers.T5Config(vocab_size=9, **size))
+    if kind == "gpt2":  # whose trainer counts each row's first label too
+        return transformers.GPT2LMHeadModel(transformers.GPT2Config(vocab_size=9, n_embd=8, n_layer=1, n_head=1))
     size = {"hidden_size": 8, "intermediate_size": 8, "num_hidden_layers": 1, "num_attention_heads": 1}
     size |= {"vocab_size": 9, "initializer_range": 0.5}
     if kind == "masked":
@@ -100,7 +102,13 @@ def train(metrics: list[str], model: Any = None, settings: Any = None, **options
 
 
 @pytest.mark.parametrize(
-    ("kind", "shift"), [pytest.param("causal", 1, marks=pytest.mark.essential), ("seq2seq", 0), ("masked", 0)]
+    ("kind", "shift"),
+    [
+        pytest.param("causal", 1, marks=pytest.mark.essential),
+        pytest.param("gpt2", 1, marks=pytest.mark.essential),
+        ("seq2seq", 0),
+        ("masked", 0),
+    ],
 )
 def test_loss_and_perplexity_are_those_of_all_label_tokens(kind: str, shift: int) -> None:
     silo, trainer = train(["perplexity"], make_model(kind))
@@ -109,6 +117,12 @@ def test_loss_and_perplexity_are_those_of_all_label_tokens(kind: str, shift: int
     assert examples == 5
     assert sent == pytest.approx({"loss": losses.mean().item(), "perplexity": losses.mean().exp().item()}, rel=1e-5)
     assert sent["loss"].cells[0] == sent["perplexity"].cells[0] == sum(LENGTHS) - 5 * shift
+
+
+def test_compute_metrics_gets_all_labels() -> None:
+    seen = []
+    train([], make_model("gpt2"), compute_metrics=lambda result: seen.append(result.label_ids.tolist()) or {})
+    assert seen[-1] == [row["labels"].tolist() for row in make_rows()]
 
 
 def test_a_smoothed_loss_gives_no_perplexity() -> None:

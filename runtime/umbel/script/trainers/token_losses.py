@@ -5,6 +5,7 @@ different lengths, that is not the loss of any set of tokens.
 """
 
 import functools
+import math
 from typing import Any
 
 import torch
@@ -35,6 +36,12 @@ def _has_cross_entropy(trainer: Any, model: Any) -> bool:
     )
 
 
+def _replace_first_labels(labels: torch.Tensor, first: torch.Tensor | int) -> torch.Tensor:
+    replaced = labels.clone()
+    replaced[..., 0] = first
+    return replaced
+
+
 class TokenLosses:
     """Counts the label tokens of each evaluated batch. A batch without ``labels``, as in DPO, has none."""
 
@@ -60,7 +67,12 @@ class TokenLosses:
         if not isinstance(inputs.get(key), torch.Tensor):
             return step(model, inputs, *args, **kwargs)
         labels = inputs[key] = self._mask_repeated_rows(inputs[key])
-        tokens = int((labels[..., 1:] if self._shifts and key == "labels" else labels).ne(IGNORED).sum())
+        shifts = self._shifts and key == "labels"
+        tokens = int((labels[..., 1:] if shifts else labels).ne(IGNORED).sum())
+        # For some models, such as GPT-2, the trainer divides by a count that includes each row's first label.
+        hides_first = shifts and (self._trainer.model_accepts_loss_kwargs or self._trainer.compute_loss_func)
+        if hides_first:
+            inputs[key] = _replace_first_labels(labels, IGNORED)
         settings = self._trainer.args
         averages = settings.average_tokens_across_devices
         settings.average_tokens_across_devices = False  # so that the loss is this rank's own mean
@@ -68,9 +80,20 @@ class TokenLosses:
             result = step(model, inputs, *args, **kwargs)
         finally:
             settings.average_tokens_across_devices = averages
-        if result[0] is not None:
-            self._batches.append((float(result[0]), tokens))
-        return result
+            inputs[key] = labels
+        loss, outputs, returned_labels = result
+        if loss is not None:
+            self._batches.append((float(loss) if tokens else math.nan, tokens))
+        if hides_first and returned_labels is not None:
+            returned_labels = self._restore_first_labels(returned_labels, labels[..., 0])
+        return loss, outputs, returned_labels
+
+    def _restore_first_labels(self, returned: Any, first: torch.Tensor) -> Any:
+        """Returns the labels as `compute_metrics` expects them. With several `label_names`, they are a tuple."""
+        if isinstance(returned, torch.Tensor):
+            return _replace_first_labels(returned, first) if "labels" in self._trainer.label_names else returned
+        named = zip(self._trainer.label_names, returned, strict=False)
+        return tuple(_replace_first_labels(each, first) if name == "labels" else each for name, each in named)
 
     def _mask_repeated_rows(self, labels: torch.Tensor) -> torch.Tensor:
         """Ignores the rows with which accelerate fills up the last batches of several ranks."""
