@@ -20,7 +20,11 @@ WITH_UPDATE = (
     "Statistics of the data that the model stores, such as a column's mean; the number of training steps; and what the "
     "job's algorithm asks for, such as a loss or a gradient."
 )
-POOLED = "Some come with counts, such as the rows of each class, or for an AUC, nearly each row's score and label."
+POOLED = (
+    "Some come with counts, such as the rows of each class, or for an AUC, nearly each row's score and label. A "
+    "detector sends the objects of each class, and nearly each detection's class, score and outcome, but no box. A "
+    "speech or translation model sends totals of words and errors, but no text."
+)
 CALIBRATION = (
     "An AUC of predicted risks comes with this silo's calibration slope, calibration intercept, ratio of observed to "
     "expected events, and Brier score. These disclose this silo's number of events. They are withheld for a score "
