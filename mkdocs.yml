@@ -104,6 +104,7 @@ nav:
           - train/nightly.md
           - train/other-machines.md
           - train/medical-images.md
+          - train/detection.md
           - train/pretrained.md
           - train/large-models.md
           - train/fsdp.md

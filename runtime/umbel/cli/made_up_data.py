@@ -7,12 +7,15 @@ server's sample.
 import gzip
 import json
 import struct
+import zlib
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
 CLASSES = ("healthy", "ill")
+SHAPES = ("circle", "square", "triangle")
 WORDS = "rested fit calm active walks eats sleeps today again mild tired pale cough fever dizzy pain".split()  # noqa: SIM905
 REQUESTS = {"I lost my card": "cards", "My transfer is late": "payments", "I forgot my password": "online banking"}
 FURTHER_SENTENCES = (" We will reply within {} days.", " Please keep the number of your case, which is {}.")
@@ -79,3 +82,49 @@ def _nifti(voxels: NDArray[np.uint8]) -> bytes:
     struct.pack_into("<12f", header, 280, *np.eye(3, 4).flat)  # srow_x, srow_y, srow_z
     struct.pack_into("4s", header, 344, b"n+1")  # magic
     return bytes(header) + voxels.tobytes("F")
+
+
+def write_shapes(folder: Path, silo: int) -> None:
+    """Writes drawn shapes with COCO's annotations. Silo 2 has no triangles, and silo 3 holds out only empty images."""
+    random = np.random.default_rng(silo)
+    (folder / "images").mkdir(parents=True)
+    categories = [{"id": number, "name": name} for number, name in enumerate(SHAPES, 1)]
+    for part, count in (("train", 96 if silo else 2), ("val", 40 if silo else 2)):
+        images: list[dict[str, Any]] = []
+        annotations: list[dict[str, Any]] = []
+        for number in range(count):
+            objects = 0 if (silo, part) == (3, "val") else random.integers(4)
+            pixels, boxes = _draw_shapes(random, random.integers(2 if silo == 2 else 3, size=objects).tolist())
+            images.append({"id": number, "file_name": f"{part}-{number:02}.png", "width": 64, "height": 64})
+            (folder / "images" / images[-1]["file_name"]).write_bytes(_png(pixels))
+            for box in boxes:
+                annotations.append({"id": len(annotations) + 1, "image_id": number, "iscrowd": 0, **box})
+        coco = {"images": images, "annotations": annotations, "categories": categories}
+        (folder / f"{part}.json").write_text(json.dumps(coco), "utf-8")
+
+
+def _draw_shapes(random: np.random.Generator, shapes: list[int]) -> tuple[NDArray[np.uint8], list[dict[str, Any]]]:
+    """Returns a noisy image of 64 × 64 pixels with a shape in some quarters, and their annotations."""
+    pixels = random.normal(50, 10, (64, 64))
+    boxes = []
+    for shape, quarter in zip(shapes, random.permutation(4).tolist(), strict=False):
+        side = int(random.integers(16, 29))
+        left, top = (32 * half + int(random.integers(33 - side)) for half in divmod(quarter, 2))
+        down, across = (np.indices((side, side)) + 0.5) / side - 0.5
+        inside = (np.hypot(across, down) <= 0.5, abs(across) <= 0.5, abs(across) <= down / 2 + 0.25)[shape]
+        pixels[top : top + side, left : left + side] += inside * random.normal((180, 70, 125)[shape], 10)
+        boxes.append({"category_id": shape + 1, "bbox": [left, top, side, side], "area": int(inside.sum())})
+    return pixels.clip(0, 255).astype(np.uint8), boxes
+
+
+def _png(pixels: NDArray[np.uint8]) -> bytes:
+    """Returns a PNG file in shades of gray."""
+    height, width = pixels.shape
+    rows = np.pad(pixels, ((0, 0), (1, 0)))  # each row begins with its filter, which is none
+    chunks = (
+        b"IHDR" + struct.pack(">2I5B", width, height, 8, 0, 0, 0, 0),
+        b"IDAT" + zlib.compress(rows.tobytes()),
+        b"IEND",
+    )
+    framed = (struct.pack(">I", len(chunk) - 4) + chunk + struct.pack(">I", zlib.crc32(chunk)) for chunk in chunks)
+    return b"\x89PNG\r\n\x1a\n" + b"".join(framed)

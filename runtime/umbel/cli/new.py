@@ -19,7 +19,18 @@ from umbel.manifest.fields.scalars import LABEL
 from umbel.report.units import quoted
 
 INITIAL_EVALUATION = "  evaluation: {initial: true}    # the model before round 1 is the baseline\n"
-TEMPLATES = ("script", "torch", "transformers", "trl", "lightning", "monai", "numpy", "sklearn", "evaluation")
+TEMPLATES = (
+    "script",
+    "torch",
+    "transformers",
+    "trl",
+    "lightning",
+    "monai",
+    "detection",
+    "numpy",
+    "sklearn",
+    "evaluation",
+)
 CLIENTS = ("numpy", "sklearn")
 SOURCES = resources.files("umbel.cli") / "templates"
 
@@ -143,7 +154,7 @@ def _files(template: str, name: str) -> dict[str, str]:
 
 
 def _suffix(template: str) -> str:
-    return {"monai": "", "trl": ".jsonl"}.get(template, ".csv")
+    return {"monai": "", "detection": "", "trl": ".jsonl"}.get(template, ".csv")
 
 
 def _write_data(directory: Path, template: str) -> None:
@@ -151,6 +162,7 @@ def _write_data(directory: Path, template: str) -> None:
 
     write = {
         "monai": made_up_data.write_scans,
+        "detection": made_up_data.write_shapes,
         "transformers": made_up_data.write_texts,
         "trl": made_up_data.write_chats,
         "evaluation": made_up_data.write_patients,

@@ -29,6 +29,7 @@ def test_a_name_that_no_job_may_have(tmp_path: Path, capsys: pytest.CaptureFixtu
         ("trl", "language-models"),
         ("lightning", "lightning"),
         ("monai", "medical-images"),
+        ("detection", "detection"),
     ],
 )
 def test_a_guide_begins_with_its_templates_script(tmp_path: Path, template: str, page: str) -> None:
