@@ -29,7 +29,7 @@ from umbel.wire.evaluations import metrics_of
 pytestmark = pytest.mark.filterwarnings("ignore::RuntimeWarning")
 
 SILOS = ("s0", "s1", "s2")
-FOUR_NUMBERS = ("rmse", "r2", "mean", "concordance", "stratified_auc")
+FOUR_NUMBERS = ("rmse", "r2", "mean", "concordance", "stratified_auc", "ratio")
 NAMES = ["loss", "auc", "accuracy"]
 BOUNDED = [{"name": name, "min": 0, "max": 1, "mean": True} for name in NAMES]
 BUDGET = {"epsilon": 9, "delta": 1e-6, "clip": 1}
@@ -53,6 +53,12 @@ CELLS = {
     **dict.fromkeys(
         ("stratified_auc", "stratified_auc:difference"),
         st.fixed_dictionaries({0: COUNTS, 1: COUNTS, 2: NUMBERS, 3: NUMBERS}),
+    ),
+    "ratio": st.fixed_dictionaries({0: COUNTS | st.just(0), 1: COUNTS | st.just(0), 2: NUMBERS, 3: NUMBERS}),
+    "bleu": st.fixed_dictionaries({0: COUNTS}, optional=dict.fromkeys(range(1, 11), COUNTS)),
+    # The images, and then the objects, and two bins each of all, the right and the ignored detections.
+    "mean_average_precision:50:1": st.fixed_dictionaries(
+        {-16384: COUNTS}, optional=dict.fromkeys((-49152, -49151, -49150, -16383, -16382, 16385, 16386), COUNTS)
     ),
     "mean": st.fixed_dictionaries({0: COUNTS, 1: NUMBERS, 2: st.integers(0, 1), 3: st.integers(0, 1)}),
     **dict.fromkeys(
@@ -139,7 +145,8 @@ def test_unmasked_sums(kind, edits) -> None:
     """Under masks the server cannot check a silo's cells, and one silo can make the sum anything."""
     recorder = Recorder(JOBS["plain"], frozenset(), {}, 0.0)
     one_silo, unmasked = recorder.new_reducer(), recorder.new_reducer()
-    cells = {0: 40, 1: 20, 2: int(kind == "concordance"), 3: 0} if kind in FOUR_NUMBERS else {0: 20, 1: 20}
+    four = {0: 40, 1: 20, 2: int(kind == "concordance"), 3: 40 * (kind == "ratio")}
+    cells = four if kind in FOUR_NUMBERS else {0: 20, 1: 20}
     one_silo.add(40, read_cells(kind, cells) if kind else {"loss": 0.5})
     entry = census.encode_entry(census.describe_metrics(one_silo), NAMES).tobytes()
     layout = MetricWords([entry] * 3, NAMES, 3, 3)

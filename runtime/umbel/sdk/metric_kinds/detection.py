@@ -23,6 +23,7 @@ MAX_CLASSES = 100
 MAX_MASKED_CELLS = 2**20
 MAX_BINS = 2**15
 MAX_SENT_CELLS = 80_000  # so two such metrics stay below 2 MB, and three fit into one request
+MAX_SILO_TOTAL = 2**40  # of all counts, so that running sums over all silos are exact floats
 MAX_LOGIT = 17  # where a float32 probability becomes 1
 CROWDED_BINS = 100  # scores whose middle 90 % span fewer bins get a notice
 
@@ -113,12 +114,14 @@ class MeanAveragePrecision(MetricKind):
     # ---- from the sums
 
     def is_valid(self, cells: Cells) -> bool:
-        return are_counts(cells.values()) and self.is_possible(cells)
+        return are_counts(cells.values()) and sum(cells.values()) < MAX_SILO_TOTAL and self.is_possible(cells)
 
     def is_possible(self, sums: Sums) -> bool:
         """Whether there are images, no bin has more matches than detections, and no class more than objects."""
         cells = SparseCounts(sums, self._offset)
         if self.size(sums) < 1 or cells.indices[0] < 0 or cells.indices[-1] >= self.classes * self._class_cells:
+            return False
+        if cells.counts.sum() >= 2**53:
             return False
         matches = cells.indices[(cells.indices % self._class_cells >= self._bins) & (cells.indices % self._bins > 0)]
         class_starts = matches - matches % self._class_cells
