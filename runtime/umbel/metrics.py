@@ -15,7 +15,6 @@ from umbel.sdk import metric_counts
 from umbel.sdk.metric_counts import CurveLabel, Label
 from umbel.sdk.metric_kinds.registry import get_kind
 from umbel.sdk.pooled import BatchTotal, Pooled
-from umbel.sdk.subgroup_split import measure_subgroups
 
 __all__ = [
     "Totals",
@@ -72,8 +71,9 @@ class Totals:
                 raise metric_counts.input_error("Totals.add", f"{name} {fault}")
             checked[name] = value
         for name, value in checked.items():
-            if name not in self._totals or not self._totals[name].sums:  # an empty batch may not know its classes
-                self._totals[name] = BatchTotal(value.kind)
+            total = self._totals.get(name)
+            if total is None or not total.sums:  # an empty batch may not know its classes
+                self._totals[name] = BatchTotal(value.kind, drops_values=bool(total and total.drops_values))
             self._totals[name].add(value)
 
     def result(self) -> dict[str, float]:
@@ -101,7 +101,8 @@ def mean(values: Any, counts: Any = 1) -> float:
     Args:
         values: The values. NaNs are left out.
         counts: If a value is itself a mean, such as the loss of a batch, the number of values behind it. Give one
-            integer, or one for each value.
+            integer, or one for each value. A value other than 0 or NaN with a count of 0 fails the job, since it would
+            be lost; for a rate, use `ratio`. Booleans select the values that count.
 
     Example:
         >>> umbel.metrics.mean([1.0, 5.0], counts=[3, 1])
@@ -470,4 +471,6 @@ def by_subgroup(metric: Callable[..., float], *arrays: Any, groups: Mapping[str,
         >>> umbel.metrics.by_subgroup(umbel.metrics.recall, [1, 1, 1, 1], [1, 0, 1, 1], groups={"sex": sex})
         0.75
     """
+    from umbel.sdk.subgroup_split import measure_subgroups
+
     return measure_subgroups(metric, arrays, groups, options)

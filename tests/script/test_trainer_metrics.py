@@ -16,9 +16,11 @@ from torch.utils.data import DataLoader, TensorDataset
 
 import umbel
 from umbel import script
+from umbel.frameworks.common.pooled_logs import add_up_pooled, capture_pooled_metrics
 from umbel.script.loop_run import LoopRun
 from umbel.script.messages import JobConstants, ScriptTask, Validated
 from umbel.script.trainers.logged_metrics import LoggedMetrics
+from umbel.sdk.reported_metrics import WithRemarks, valid_metrics
 
 from .played_silo import PlayedSilo
 
@@ -166,3 +168,22 @@ def test_ranks_whose_own_counts_are_equal_are_added() -> None:
     totals.add(logged.merge_pooled(logged.gather_pooled(by_rank[0], rank_examples=4)))
     totals.add({"val_recall": umbel.metrics.recall([1], [1])})
     assert totals.result()["val_recall"] == pytest.approx(1 / 3)
+
+
+@pytest.mark.essential
+@pytest.mark.parametrize(
+    ("key", "average", "codes"),
+    [("val_accuracy", "macro", ["AccuracyIsMacroAverage"]), ("val_accuracy", "micro", []), ("val_other", "macro", [])],
+)
+def test_a_macro_average_is_not_published_as_the_accuracy(key: str, average: str, codes: list[str]) -> None:
+    from torchmetrics.classification import MulticlassAccuracy
+
+    module = SimpleNamespace(log=lambda *_: None)
+    with capture_pooled_metrics(module) as captured:
+        module.log(key, MulticlassAccuracy(3, average=average))
+    sums, remarks = add_up_pooled(captured)
+    returned = WithRemarks({key: 0.688} | sums)
+    returned.remarks = tuple(remarks)
+    sent, remarks = valid_metrics(returned, {"accuracy": (0, 1)}, "evaluate")
+    assert [remark.code.name for remark in remarks if remark.code] == codes
+    assert sent == ({"accuracy": 0.688} if key == "val_accuracy" else {})

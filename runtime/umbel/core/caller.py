@@ -22,6 +22,7 @@ import numpy as np
 
 from umbel.aggregation.query import put_vector, vector_of
 from umbel.common.contracts import failure_codes
+from umbel.common.contracts.failure_codes import METRIC_CODES_OF_0_12
 from umbel.core import example_dp, proximal_use, silo_state
 from umbel.core.silo_state import USER, State
 from umbel.core.task_batch import Bytes, FailedCall, JoinedJob, Measurement, TaskBatch, TrainedBatch, row
@@ -179,7 +180,8 @@ class Caller(ABC):
 
     def handle_remark(self, silo: str, kind: str, remark: Remark) -> None:
         """Raises WrongResult for a remark with a code, unless privacy forbids that. Shows any other as a notice."""
-        if remark.code is not None and (self.may_fail_on_data or not remark.of_data):
+        is_exempt = self.job.metric_rules.is_earlier_job and remark.code in METRIC_CODES_OF_0_12
+        if remark.code is not None and not is_exempt and (self.may_fail_on_data or not remark.of_data):
             raise WrongResult(remark.code, remark.text)
         self.remark(silo, kind, describe_remark(remark), remark.about)
 
@@ -338,7 +340,7 @@ class Caller(ABC):
     def check_metrics(self, silo: str, method: str, returned: object) -> dict[str, float]:
         """Returns the metrics that may be sent, and shows notices about the others. Raises WrongResult."""
         rules = self.job.metric_rules
-        pooled_only = rules.pooled_only
+        pooled_only = () if silo == rules.lone_test_silo else rules.pooled_only
         if rules.strategy_scalars and method.startswith("fit"):
             pooled_only = [name for name in pooled_only if name not in rules.strategy_scalars]
         metrics, remarks = reported_metrics.valid_metrics(returned, self.job.ranges, method, pooled_only)

@@ -132,6 +132,13 @@ def mean(values: Any, counts: Any, function: str = "mean") -> Pooled:
     numbers, sizes = (as_numbers(function, given).astype(np.float64) for given in (values, counts))
     if sizes.shape not in ((), numbers.shape) or not np.isfinite(sizes).all() or (sizes < 0).any() or (sizes % 1).any():
         raise input_error(function, "counts must be a non-negative integer, or one such integer per value")
+    metric = _sum_values(numbers, sizes, function)
+    is_mask = as_numbers(function, counts).dtype == bool
+    metric.drops_values = not is_mask and bool(((sizes == 0) & (np.abs(numbers) > 0)).any())
+    return metric
+
+
+def _sum_values(numbers: Floats, sizes: Floats, function: str) -> Pooled:
     are_single = (sizes == 1).all()
     numbers = np.atleast_1d(numbers)
     sizes = np.where(np.isnan(numbers), 0, sizes)

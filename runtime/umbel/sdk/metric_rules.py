@@ -4,10 +4,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from umbel.common.contracts.failure_codes import METRIC_WITHOUT_NOISE
 from umbel.common.contracts.subgroup_levels import MISSING, Subgroups
-from umbel.sdk.api import Unsuitable
+from umbel.sdk.api import Unsuitable, WrongResult
 from umbel.sdk.metric_kinds.registry import find_kind
-from umbel.sdk.plain_numbers import list_pooled_only
+from umbel.sdk.plain_numbers import find_lone_test_silo, list_pooled_only
 from umbel.sdk.pooled import TOO_LARGE, Pooled
 
 if TYPE_CHECKING:  # a client starts without pydantic
@@ -23,6 +24,8 @@ class MetricRules:
     Attributes:
         pooled_only: The metrics that the job does not declare as means.
         strategy_scalars: The names of the values that the strategy needs with each update. They are not published.
+        lone_test_silo: The silo to which ``pooled_only`` does not apply, if the rules serve several silos.
+        is_earlier_job: Whether the job began before 0.12.
     """
 
     is_evaluation_job: bool = False
@@ -30,13 +33,22 @@ class MetricRules:
     subgroups: Subgroups = field(default_factory=dict)
     pooled_only: Sequence[str] = ()
     strategy_scalars: Sequence[str] = ()
+    lone_test_silo: str | None = None
+    is_earlier_job: bool = False
 
     @classmethod
     def of(cls, job: FederatedJob) -> MetricRules:
+        from umbel.manifest.migration import has_rules_of
+
         spec = job.spec
         has_noise = spec.privacy.differential_privacy is not None
         return cls(
-            spec.only_evaluates, has_noise, dict(spec.results.subgroups or {}), pooled_only=list_pooled_only(job)
+            spec.only_evaluates,
+            has_noise,
+            dict(spec.results.subgroups or {}),
+            pooled_only=list_pooled_only(job),
+            lone_test_silo=find_lone_test_silo(job),
+            is_earlier_job=not has_rules_of(job, "0.12"),
         )
 
     def apply(self, examples: int, metrics: dict[str, float]) -> dict[str, float]:
@@ -58,7 +70,12 @@ class MetricRules:
 
     def _check_metric(self, name: str, value: Pooled, examples: int) -> None:
         if self.has_noise:
-            require_noise_support(name, value)
+            try:
+                require_noise_support(name, value)
+            except WrongResult as error:
+                if self.is_earlier_job:  # it goes on without evaluations
+                    raise Unsuitable(str(error)) from None
+                raise
         if value.subgroups and not self.is_evaluation_job:
             raise Unsuitable(
                 f"metric {name} uses by_subgroup, which is only for jobs in which every silo has role: Evaluate; "
@@ -93,12 +110,8 @@ def require_noise_support(name: str, value: Pooled) -> None:
     """Checks that a job with differential privacy can release the metric.
 
     Raises:
-        Unsuitable: The metric has subgroups, or its kind does not support noise.
+        WrongResult: The metric has subgroups, or its kind does not support noise.
     """
     kind = find_kind(value.kind)
     if value.subgroups or (kind and not kind.allows_noise):
-        raise Unsuitable(
-            f"metric {name}: mean_average_precision, ratio, bleu, perplexity, by_subgroup, stratified_auc, minus and "
-            "multilabel=True do not work with spec.privacy.differentialPrivacy; report a mean, or a metric of one "
-            "label, such as umbel.metrics.auc"
-        )
+        raise WrongResult(METRIC_WITHOUT_NOISE, name)

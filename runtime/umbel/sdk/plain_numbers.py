@@ -14,8 +14,16 @@ if TYPE_CHECKING:  # a client starts without pydantic
     from umbel.job import FederatedJob
 
 
-def list_pooled_only(job: FederatedJob) -> list[str]:
-    """Returns the job's metrics that have to come from `umbel.metrics`."""
+def find_lone_test_silo(job: FederatedJob) -> str | None:
+    """Returns the job's only test silo, if it has exactly one. That silo's numbers are averaged with nothing."""
+    test_silos = job.spec.test_silos
+    return min(test_silos) if len(test_silos) == 1 else None
+
+
+def list_pooled_only(job: FederatedJob, silo: str = "") -> list[str]:
+    """Returns the job's metrics that have to come from `umbel.metrics`, in this silo or by default."""
+    if silo == find_lone_test_silo(job):
+        return []
     return [metric.name for metric in job.spec.metrics if not metric.is_mean]
 
 

@@ -29,6 +29,7 @@ class Pooled(float):
         deviations: For a mean of single values, the sum of their squared deviations from it. For a concordance, the
             variance of its concordant pairs.
         rows: The number of examples that have a value, if that is known.
+        drops_values: Whether a mean has left out a value other than 0, because its count was 0.
         subgroups: The metric within each level that has values, by variable and level.
     """
 
@@ -36,6 +37,7 @@ class Pooled(float):
     cells: Cells
     deviations: float | None = None
     rows: int | None = None
+    drops_values = False
     subgroups: Mapping[str, Mapping[str, Pooled]] = {}
 
     @classmethod
@@ -102,9 +104,11 @@ class BatchTotal:
     sums: Counter[int] = field(default_factory=Counter)
     squares: Fraction | None = Fraction()
     rows: int = 0
+    drops_values: bool = False
     subgroups: dict[str, dict[str, BatchTotal]] = field(default_factory=dict)
 
     def add(self, metric: Pooled) -> None:
+        self.drops_values |= metric.drops_values
         if metric.cells:
             self.sums.update(get_kind(self.kind).to_sums(metric.cells))
             squares = metric.sum_of_squares()
@@ -122,6 +126,7 @@ class BatchTotal:
             deviations = None if self.squares is None else to_float(self.squares - kind.squares_of_mean(self.sums))
             metric = Pooled.of(self.kind, kind.to_cells(self.sums), deviations=deviations)
         metric.rows = self.rows or None
+        metric.drops_values = self.drops_values
         metric.subgroups = {
             variable: {level: total.result() for level, total in levels.items()}
             for variable, levels in self.subgroups.items()

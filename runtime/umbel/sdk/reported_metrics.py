@@ -11,7 +11,7 @@ from functools import lru_cache
 from itertools import accumulate
 from typing import Any, NamedTuple
 
-from umbel.common.contracts.failure_codes import METRIC_NOT_A_NUMBER, METRIC_NOT_POOLED, FailureCode
+from umbel.common.contracts.failure_codes import MEAN_DROPS_VALUES, METRIC_NOT_A_NUMBER, METRIC_NOT_POOLED, FailureCode
 from umbel.errors import UmbelError
 from umbel.sdk.metric_kinds.registry import get_layout
 from umbel.sdk.plain_numbers import find_plain
@@ -39,12 +39,14 @@ class Remark(NamedTuple):
     With a ``code``, it fails the job when the call has returned, and ``text`` is the detail that stays in the silo.
     ``of_data`` says that the check depends on the silo's data. Under differential privacy, such a remark fails only a
     simulation or a trial, because a real silo's failure would reveal something that no budget covers.
+    A remark with a ``metric`` holds only if the job declares that metric, with or without a prefix such as ``val_``.
     """
 
     about: str
     text: str
     code: FailureCode | None = None
     of_data: bool = False
+    metric: str = ""
 
 
 NOTHING = Remark("nothing", "there are no metrics, so nothing is evaluated; return numbers by name, as a dict")
@@ -155,8 +157,9 @@ def valid_metrics(
     if not callable(getattr(returned, "items", None)):
         text = f"the metrics are of type {type(returned).__name__}, so none counts; return numbers by name, as a dict"
         return {}, [Remark("metrics", text, METRIC_NOT_A_NUMBER if is_evaluation else None, of_data=True)]
-    remarks = list(returned.remarks) if isinstance(returned, WithRemarks) else []
+    remarks: list[Remark] = []
     if isinstance(returned, WithRemarks):
+        remarks += (remark for remark in returned.remarks if _concerns_job(remark, ranges, method))
         pooled_only = [name for name in pooled_only if name not in returned.means]
     named = with_declared_names(returned, ranges or ["loss"], method.removesuffix("_many"))
     values = {str(key): value for key, value in named.items()}
@@ -187,7 +190,14 @@ def valid_metrics(
     return metrics, remarks
 
 
+def _concerns_job(remark: Remark, declared: Collection[str], method: str) -> bool:
+    names = with_declared_names({remark.metric: None}, declared, method)
+    return not remark.metric or any(name in declared for name in names)
+
+
 def _of_pooled(name: str, value: Pooled) -> Iterator[Remark]:
+    if value.drops_values:
+        yield Remark(f"{name} drops values", name, MEAN_DROPS_VALUES, of_data=True)
     if not value.cells:
         text = f"metric {name} has no values in this silo, which therefore does not count towards its privacy.minCohort"
         yield Remark(f"{name} empty", text)

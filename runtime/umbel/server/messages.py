@@ -12,6 +12,7 @@ from umbel.common.contracts.gain_baselines import name_initial_model
 from umbel.common.contracts.protocol_features import (
     BY_SILO,
     CONCORDANCE_VARIANCE,
+    EARLIER_METRIC_RULES,
     ENCRYPTED_SPOOL,
     EVALUATION_JOB,
     EXAMPLE_PRIVACY,
@@ -24,9 +25,11 @@ from umbel.common.contracts.releases import OLDEST_SUPPORTED, is_too_old
 from umbel.core.coordinator import Coordinator
 from umbel.job import FederatedJob
 from umbel.manifest.checks.scripts import checks_script
+from umbel.manifest.migration import has_rules_of
 from umbel.manifest.resolve import accepts_partial_updates
 from umbel.privacy.terms import noise_of
 from umbel.rounds import actions as do
+from umbel.sdk.plain_numbers import list_pooled_only
 from umbel.secure_aggregation import scaling_rule
 from umbel.secure_aggregation.server_side import aggregation_of
 from umbel.tensors import codecs
@@ -157,6 +160,7 @@ def welcome(
     layouts: tuple[Layout, Layout],
     scalars: Iterable[str],
     features: Collection[str] = (),
+    silo: str = "",
 ) -> pb.ServerMessage:
     """Builds the Welcome message, which describes the job to a client.
 
@@ -167,10 +171,14 @@ def welcome(
         features: The features in the client's Hello.
     """
     down, up = layouts
+    pooled_only = list_pooled_only(job, silo)
     metrics = [
-        pb.Metric(name=m.name, min=m.min, max=m.max, pooled_only=not m.is_mean, direction=m.direction)
+        pb.Metric(name=m.name, min=m.min, max=m.max, pooled_only=m.name in pooled_only, direction=m.direction)
         for m in job.spec.metrics
     ]
+    announced = [*privacy_features(job), *([ENCRYPTED_SPOOL] if job.spec.server.spool else [])]
+    if not has_rules_of(job, "0.12"):
+        announced.append(EARLIER_METRIC_RULES)
     noise = noise_of(job)
     return pb.ServerMessage(
         welcome=pb.Welcome(
@@ -186,7 +194,7 @@ def welcome(
             model_layout=layout(down),
             update_layout=layout(up),
             max_upload_bytes=up.nbytes,
-            features=[*privacy_features(job), *([ENCRYPTED_SPOOL] if job.spec.server.spool else [])],
+            features=announced,
             noise_json=noise.text if noise else "",
             max_abs=job.spec.limits.max_abs,
             rest_seconds=job.spec.pool.rest_seconds if job.spec.pool else 0,

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 from umbel import metrics
-from umbel.common.contracts.failure_codes import METRIC_NOT_A_NUMBER, METRIC_NOT_POOLED
+from umbel.common.contracts.failure_codes import MEAN_DROPS_VALUES, METRIC_NOT_A_NUMBER, METRIC_NOT_POOLED
 from umbel.sdk import reported_metrics
 
 INF = math.inf
@@ -137,3 +137,20 @@ def test_metrics_without_names_do_not_count(returned: Any) -> None:
 )
 def test_a_count_is_a_whole_number(value: Any, count: int | None) -> None:
     assert reported_metrics.as_count(value) == count
+
+
+@pytest.mark.parametrize(
+    ("values", "counts", "codes"),
+    [
+        ([0.5, 2.0], [4, 0], [MEAN_DROPS_VALUES]),
+        ([math.inf], 0, [MEAN_DROPS_VALUES]),
+        ([0.5, math.nan, 0.0], [4, 0, 0], []),  # the losses of batches without labels
+        ([0.5, 2.0], [True, False], []),
+    ],
+)
+def test_a_value_with_a_count_of_zero_is_refused(values: list[float], counts: object, codes: list[object]) -> None:
+    totals = metrics.Totals()
+    for batch in (metrics.mean(values, counts), metrics.mean([0.5])):
+        totals.add({"mae": batch})
+    _, remarks = reported_metrics.valid_metrics(totals.result(), RANGES, "evaluate")
+    assert [remark.code for remark in remarks] == codes

@@ -155,7 +155,7 @@ def test_crowded_scores_get_a_notice():
 
 
 def test_differential_privacy_refuses_it():
-    with pytest.raises(Unsuitable, match=r"mean_average_precision.*differentialPrivacy"):
+    with pytest.raises(Unsuitable, match=r"differentialPrivacy.*mean_average_precision"):
         MetricRules(has_noise=True).apply(*measure([TARGET], [PREDICTION]))
 
 

@@ -230,5 +230,5 @@ def test_a_training_job_sends_the_four_sums_only():
 
 
 def test_differential_privacy_refuses_a_difference():
-    with pytest.raises(Unsuitable, match="minus and multilabel=True do not work"):
+    with pytest.raises(Unsuitable, match=r"differentialPrivacy, which rules out .* minus and"):
         MetricRules(has_noise=True).apply(300, {"m": metrics.concordance(*PATIENTS)})

@@ -108,7 +108,7 @@ def test_no_examples():
 
 @pytest.mark.parametrize("value", [metrics.ratio(1, 2), metrics.bleu(["a"], ["a"])], ids=["ratio", "bleu"])
 def test_differential_privacy_refuses_them(value):
-    with pytest.raises(Unsuitable, match=f"{value.kind}.*differentialPrivacy"):
+    with pytest.raises(Unsuitable, match=f"differentialPrivacy.*{value.kind}"):
         MetricRules(has_noise=True).apply(1, {"m": value})
 
 

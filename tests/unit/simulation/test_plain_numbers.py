@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 import umbel
-from umbel.common.contracts.failure_codes import METRIC_NOT_POOLED
+from umbel.common.contracts.failure_codes import MEAN_DROPS_VALUES, METRIC_NOT_POOLED
 from umbel.errors import UmbelError
 from umbel.runner.directory import RunDirectory
 
@@ -49,7 +49,15 @@ class Batched(OneByOne):
     def evaluate_many(self, parameters, ctx):
         return umbel.Evaluations(40, {"recall": [measure(silo, ctx) for silo in ctx.silos], "norm": 2.0})
 
-one_by_one, batched = OneByOne(), Batched()
+class Tested(OneByOne):
+    def evaluate(self, parameters, ctx):
+        return umbel.Evaluation(40, {"loss": 1.0, **({"map": 0.25} if ctx.silo.startswith("test") else {})})
+
+class Dictation(OneByOne):
+    def evaluate(self, parameters, ctx):  # two words are invented on a silent clip
+        return umbel.Evaluation(40, {"wer": umbel.metrics.mean([0.1, 2.0], counts=[100, 0])})
+
+one_by_one, batched, tested, dictation = OneByOne(), Batched(), Tested(), Dictation()
 """
 KINDS = [("one_by_one", {}), ("batched", {}), ("one_by_one", {"secureAggregation": "Everyone"})]
 
@@ -88,6 +96,26 @@ def test_a_declared_mean_is_published(app: str, privacy: dict[str, Any]) -> None
     assert record["train"] == pytest.approx({"loss": 1, "recall": MEAN_RECALL})
 
 
+@pytest.mark.parametrize(("test_silos", "code"), [(1, ""), (2, METRIC_NOT_POOLED.name)])
+def test_only_a_lone_test_silo_may_report_a_plain_map(test_silos: int, code: str) -> None:
+    silos = [{"name": name, "dataset": "d"} for name in "abc"]
+    silos += [{"name": f"test-{number}", "dataset": "d", "role": "Evaluate"} for number in range(test_silos)]
+    settings = {"rounds": 1, "silos": silos, "metrics": [{"name": "map"}], "results": {"bySilo": True}}
+    run = umbel.simulate(umbel.Job("screening_clients:tested", config={"pooled": True}, **settings), quiet=True)
+    assert run.code == code
+    if not code:
+        assert history(RunDirectory.open(run.path))[0]["bySilo"]["test-0"]["metrics"]["map"] == 0.25
+
+
+@pytest.mark.parametrize(("is_new", "code"), [(True, MEAN_DROPS_VALUES.name), (False, "")])
+def test_a_mean_that_drops_invented_words_fails_a_new_job(monkeypatch: Any, is_new: bool, code: str) -> None:
+    if not is_new:
+        monkeypatch.setattr("umbel.manifest.migration.has_rules_of", lambda job, release: release != "0.12")
+    job = umbel.Job("screening_clients:dictation", rounds=1, metrics=[{"name": "wer"}], config={"pooled": True})
+    run = umbel.simulate(job, quiet=True)
+    assert (run.outcome, run.code) == ("Failed" if code else "Complete", code)
+
+
 @pytest.mark.parametrize(
     ("unit", "metric", "is_refused"),
     [
@@ -96,7 +124,7 @@ def test_a_declared_mean_is_published(app: str, privacy: dict[str, Any]) -> None
         ("Example", {"name": "recall", "min": 0, "max": 1}, False),  # it is computed from noisy counts
         ("Member", {"name": "recall", "min": 0, "max": 1}, True),
         ("Member", {"name": "mae", "min": 0, "max": 1}, False),
-        ("Member", {"name": "recall"}, False),  # it is never released
+        ("Member", {"name": "mae"}, False),  # it is never released
     ],
 )
 def test_differential_privacy_averages_only_declared_means(unit: str, metric: dict[str, Any], is_refused: bool) -> None:

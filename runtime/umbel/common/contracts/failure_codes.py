@@ -76,9 +76,28 @@ FILE_NOT_IN_IMAGE: Final = _define(
 METRIC_NOT_POOLED: Final = _define(
     "MetricNotPooled",
     "a metric is a plain number, and its mean over the silos need not be its value on the pooled data",
-    "compute it with umbel.metrics (in Keras, inside umbel.keras.ComputeMetrics), or set mean: true in spec.metrics if "
-    "it is a mean over examples",
+    "compute it with its function in umbel.metrics, such as f1, auc, dice, mean_average_precision for a detector, "
+    "ratio for a word error rate, or bleu (in Keras, inside umbel.keras.ComputeMetrics); mean: true in spec.metrics "
+    "only declares a mean over examples, which none of these is",
 )
+MEAN_DROPS_VALUES: Final = _define(
+    "MeanDropsValues",
+    "umbel.metrics.mean has got a value whose count is 0, and would drop it, such as the errors on a silent clip",
+    "compute a rate with umbel.metrics.ratio(errors, words); to leave values out, make them NaN or pass Boolean counts",
+)
+ACCURACY_IS_MACRO_AVERAGE: Final = _define(
+    "AccuracyIsMacroAverage",
+    "a logged MulticlassAccuracy of torchmetrics is a mean over classes, which cannot be averaged over the silos",
+    'give it average="micro", or log umbel.metrics.recall(labels, predictions, label="macro")',
+)
+METRIC_WITHOUT_NOISE: Final = _define(
+    "MetricWithoutNoise",
+    "a metric does not work with spec.privacy.differentialPrivacy, which rules out mean_average_precision, ratio, "
+    "bleu, perplexity, by_subgroup, stratified_auc, minus and multilabel=True",
+    "remove it from spec.metrics, and report a mean or a metric of one label, such as umbel.metrics.auc",
+)
+# For a job that began before 0.12, these are only notices.
+METRIC_CODES_OF_0_12: Final = (MEAN_DROPS_VALUES, ACCURACY_IS_MACRO_AVERAGE)
 METRIC_NOT_COUNTED: Final = _define(
     "MetricNotCounted",
     "a precision, recall or AUC is a plain number, which DP-SGD cannot count by example",

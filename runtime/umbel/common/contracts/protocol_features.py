@@ -62,6 +62,8 @@ CONCORDANCE_VARIANCE: Final = "concordance-variance"
 SECRET_SEEDS: Final = "secret-seeds"
 # Since 0.12.0. The job has a script, and began under a release that compares it with the sample and probes its loss.
 SCRIPT_CHECKS: Final = "script-checks"
+# Since 0.12.0. The job began under an earlier release, so the checks of metrics that 0.12 has added do not fail it.
+EARLIER_METRIC_RULES: Final = "earlier-metric-rules"
 
 # ---- In both
 

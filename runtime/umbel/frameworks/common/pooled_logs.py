@@ -4,12 +4,23 @@ Such a result (`Pooled`) also carries the counts and sums that are needed to com
 """
 
 import contextlib
+import sys
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from umbel.common.contracts.failure_codes import ACCURACY_IS_MACRO_AVERAGE
 from umbel.metrics import Totals
 from umbel.sdk.pooled import Pooled
 from umbel.sdk.reported_metrics import Remark
+
+
+class _MacroAccuracy(float):
+    """Stands among the captured values for an accuracy of torchmetrics that is a mean over classes."""
+
+
+def _is_macro_accuracy(value: Any) -> bool:
+    module = sys.modules.get("torchmetrics.classification")
+    return module is not None and isinstance(value, module.MulticlassAccuracy) and value.average == "macro"
 
 
 class _RecordingLog:
@@ -22,6 +33,8 @@ class _RecordingLog:
     def __call__(self, name: str, value: Any, *args: Any, **kwargs: Any) -> None:
         if isinstance(value, Pooled):
             self._captured.setdefault(name, []).append(value)
+        elif _is_macro_accuracy(value):
+            self._captured[name] = [_MacroAccuracy()]
         self._log(name, value, *args, **kwargs)
 
     def __reduce__(self) -> Any:
@@ -52,9 +65,10 @@ def add_up_pooled(parts: Mapping[str, list[float]]) -> tuple[dict[str, float], l
     Returns:
         The sums by name, and a remark for each metric whose results cannot be added.
     """
-    sums = {name: values[0] for name, values in parts.items() if len(values) == 1}
-    remarks = []
-    for name in sorted(parts.keys() - sums.keys()):
+    refused = sorted(name for name, values in parts.items() if any(isinstance(one, _MacroAccuracy) for one in values))
+    remarks = [Remark(f"{name} macro", name, ACCURACY_IS_MACRO_AVERAGE, metric=name) for name in refused]
+    sums = {name: values[0] for name, values in parts.items() if len(values) == 1 and name not in refused}
+    for name in sorted(parts.keys() - {*sums, *refused}):
         totals = Totals()
         try:
             for value in parts[name]:

@@ -14,7 +14,7 @@ from umbel.common.contracts.failure_report import CODE, Failure
 from umbel.job import FederatedJob
 from umbel.manifest.fields.config import Settings
 from umbel.rounds import events as ev
-from umbel.sdk.plain_numbers import find_plain, list_pooled_only
+from umbel.sdk.plain_numbers import find_lone_test_silo, find_plain, list_pooled_only
 from umbel.server import messages
 from umbel.server.engine_driver import EngineDriver
 from umbel.server.handlers.member_check import MemberCheck
@@ -59,6 +59,7 @@ class FederationService:
         pooled_only = list_pooled_only(job)
         # With differential privacy, only declared means are averaged, and the content of a report must not fail a job.
         self._pooled_only = [] if job.spec.privacy.differential_privacy else pooled_only
+        self._lone_test_silo = find_lone_test_silo(job)
         self._driver = driver
         self._sessions = sessions
         self._traffic = traffic
@@ -125,7 +126,7 @@ class FederationService:
         self._members.check(silo, report.job_uid, "PutEvaluation")
         self._traffic.requests["PutEvaluation", "OK"] += 1
         metrics = metrics_of(report, self._metrics)
-        if not report.means_checked and find_plain(metrics, self._pooled_only):
+        if not report.means_checked and silo != self._lone_test_silo and find_plain(metrics, self._pooled_only):
             return self._refuse_plain_metric(silo, report)
         event = ev.EvaluationArrived(
             silo,

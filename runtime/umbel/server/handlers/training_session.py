@@ -135,6 +135,7 @@ class TrainingSession(MemberSession):
             layouts=self._layouts,
             scalars=strategy.scalars,
             features=self._features,
+            silo=self._silo,
         )
         if any(tensor.buffer for tensor in self._layouts[0].tensors):
             message.welcome.weight = (self._job.spec.strategy.weights or {}).get(self._silo, int(strategy.uniform))
