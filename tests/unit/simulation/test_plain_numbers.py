@@ -125,6 +125,8 @@ def test_a_mean_that_drops_invented_words_fails_a_new_job(monkeypatch: Any, is_n
         ("Member", {"name": "recall", "min": 0, "max": 1}, True),
         ("Member", {"name": "mae", "min": 0, "max": 1}, False),
         ("Member", {"name": "mae"}, False),  # it is never released
+        ("Member", {"name": "wer"}, True),
+        ("Example", {"name": "map"}, True),
     ],
 )
 def test_differential_privacy_averages_only_declared_means(unit: str, metric: dict[str, Any], is_refused: bool) -> None:

@@ -194,17 +194,23 @@ def _metrics(spec: Spec) -> Iterator[Fault]:
             yield Fault(f"spec.metrics[{number}].min", fault, "use a min below the max")
 
 
-def _noisy_means(spec: Spec) -> Iterator[Fault]:
+def _noisy_means(spec: Spec, *, with_range: bool = True) -> Iterator[Fault]:
     """Differential privacy averages a metric over examples or members, even if it comes from `umbel.metrics`."""
     noise = spec.privacy.differential_privacy
     if noise is None:
         return
     counted, units = ((), "members") if noise.unit == "Member" else (privacy_conflicts.COUNTED, "single examples")
     for number, metric in enumerate(spec.metrics):
-        is_released = metric.min is not None and metric.max is not None
-        if is_released and not metric.is_mean and metric.name not in counted:
-            fault = f"differential privacy releases {metric.name} as a mean over {units}"
-            yield Fault(f"spec.metrics[{number}]", fault, "set mean: true if that is right, or remove the metric")
+        has_range = metric.min is not None and metric.max is not None
+        if has_range == with_range and not metric.is_mean and metric.name not in counted:
+            fault = f"differential privacy can release {metric.name} only as a mean over {units}"
+            yield Fault(f"spec.metrics[{number}]", fault, "remove it, or set mean: true if it is such a mean")
+
+
+def _unreleasable_metrics(spec: Spec) -> Iterator[Fault]:
+    """The same for metrics without a range. A private job's preflight does not evaluate, so nothing else would refuse
+    a metric such as a mAP before round 1."""
+    return _noisy_means(spec, with_range=False)
 
 
 def _undeclared(path: str, name: str) -> Fault:
@@ -349,4 +355,5 @@ CHECKS = (
 # does not have them.
 CHECKS_SINCE: dict[str, tuple[Callable[[Spec], Iterable[Fault]], ...]] = {
     "0.11": (wrong_results.refusals, printed_names.refusals, _noisy_means),
+    "0.12": (_unreleasable_metrics,),
 }
