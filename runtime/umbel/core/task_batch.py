@@ -56,13 +56,17 @@ class JoinedJob:
     metric_rules: MetricRules = field(default_factory=MetricRules)
     starts_from_file: bool = False  # spec.model.initial names a checkpoint
     has_masks: bool = False  # the job has secure aggregation
-    checks_script: bool = False  # see `protocol_features.SCRIPT_CHECKS`
     directions: Mapping[str, int] = field(default_factory=dict)  # see `Metric.direction`
     secret: int = field(default=0, repr=False)  # that of a real silo, if the job has no spec.seed
 
     @cached_property
     def query(self) -> Query:
         return Query(self.model, tuple(self.broadcasts), tuple(self.replies))
+
+    @property
+    def checks_script(self) -> bool:
+        """Whether the checks of scripts apply that 0.12 has added."""
+        return not self.metric_rules.is_earlier_job
 
     @property
     def whole_replies(self) -> bool:

@@ -12,19 +12,17 @@ from umbel.common.contracts.gain_baselines import name_initial_model
 from umbel.common.contracts.protocol_features import (
     BY_SILO,
     CONCORDANCE_VARIANCE,
-    EARLIER_METRIC_RULES,
+    EARLIER_RULES,
     ENCRYPTED_SPOOL,
     EVALUATION_JOB,
     EXAMPLE_PRIVACY,
     FREE_REPEATS,
     HOLDS_UPDATES,
-    SCRIPT_CHECKS,
     SECRET_SEEDS,
 )
 from umbel.common.contracts.releases import OLDEST_SUPPORTED, is_too_old
 from umbel.core.coordinator import Coordinator
 from umbel.job import FederatedJob
-from umbel.manifest.checks.scripts import checks_script
 from umbel.manifest.migration import has_rules_of
 from umbel.manifest.resolve import accepts_partial_updates
 from umbel.privacy.terms import noise_of
@@ -122,12 +120,10 @@ def features_needed(job: FederatedJob) -> set[str]:
 
 
 def privacy_features(job: FederatedJob) -> list[str]:
-    """Returns what Welcome says about masks, seeds, scripts, results by silo, evaluation jobs and held updates."""
+    """Returns what Welcome says about masks, seeds, results by silo, evaluation jobs and held updates."""
     announced = list(aggregation_of(job).announced)
     if job.spec.has_secret_seeds:
         announced.append(SECRET_SEEDS)
-    if checks_script(job):
-        announced.append(SCRIPT_CHECKS)
     if job.spec.results.by_silo:
         announced.append(BY_SILO)
     if job.spec.only_evaluates:
@@ -178,7 +174,7 @@ def welcome(
     ]
     announced = [*privacy_features(job), *([ENCRYPTED_SPOOL] if job.spec.server.spool else [])]
     if not has_rules_of(job, "0.12"):
-        announced.append(EARLIER_METRIC_RULES)
+        announced.append(EARLIER_RULES)
     noise = noise_of(job)
     return pb.ServerMessage(
         welcome=pb.Welcome(

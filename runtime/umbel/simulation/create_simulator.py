@@ -14,7 +14,6 @@ from umbel.core import example_dp
 from umbel.core.global_model import GlobalModel
 from umbel.core.silo_state import State
 from umbel.core.task_batch import Bytes, JoinedJob, TaskBatch
-from umbel.manifest.checks.scripts import checks_script
 from umbel.sdk.api import Client, Unsupported
 from umbel.sdk.metric_rules import MetricRules
 from umbel.secure_aggregation.server_side import aggregation_of
@@ -96,7 +95,7 @@ def create_simulator(
         parameters=dict(spec.strategy.parameters),
     )
     job = replace(job, starts_from_file=spec.model.initial.uri is not None)
-    job = replace(job, metric_rules=MetricRules.of(plan.job), checks_script=checks_script(plan.job))
+    job = replace(job, metric_rules=MetricRules.of(plan.job))
     job = replace(job, directions={metric.name: metric.direction for metric in spec.metrics if metric.direction})
 
     def clients(job: JoinedJob) -> Clients:

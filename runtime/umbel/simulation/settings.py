@@ -21,11 +21,11 @@ from umbel.common.contracts.gain_baselines import TrialMetrics
 from umbel.job import FederatedJob, JobError, resolve
 from umbel.manifest import strategies
 from umbel.manifest.checks import compatibility, consistency
-from umbel.manifest.checks.scripts import checks_script
 from umbel.manifest.errors import Fault
 from umbel.manifest.fields.config import Settings as Config
 from umbel.manifest.fields.job import Spec
 from umbel.manifest.fields.scalars import tidy
+from umbel.manifest.migration import has_rules_of
 from umbel.manifest.pydantic_errors import faults_of
 from umbel.manifest.read import mapping
 from umbel.manifest.resolve import strategy_parameters, usual_quorum
@@ -331,7 +331,7 @@ def _build_plan(job: FederatedJob, settings: SimulationSettings, given: Spec) ->
         silos=silos,
         names=tuple(silos),
         settings=settings,
-        separates_scripts=given.has_secret_seeds and checks_script(job),
+        separates_scripts=given.has_secret_seeds and has_rules_of(job, "0.12"),
     )
 
 

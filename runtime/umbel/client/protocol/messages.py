@@ -12,7 +12,7 @@ from umbel.common.contracts.gain_baselines import name_initial_model
 from umbel.common.contracts.protocol_features import (
     ALGORITHMS,
     COUNTS_PARTICIPATIONS,
-    EARLIER_METRIC_RULES,
+    EARLIER_RULES,
     ENCODED_MODELS,
     EVALUATION_JOB,
     HALF_PRECISION,
@@ -20,7 +20,6 @@ from umbel.common.contracts.protocol_features import (
     KEEPS_FILES,
     LEAVING,
     MODEL_DIFFERENCES,
-    SCRIPT_CHECKS,
 )
 from umbel.core.task_batch import JoinedJob
 from umbel.manifest.merging import ROLE_KEY
@@ -115,11 +114,10 @@ def job(welcome: pb.Welcome) -> JoinedJob:
             has_noise=bool(welcome.noise_json),
             subgroups=subgroups(welcome),
             pooled_only=pooled_only,
-            is_earlier_job=EARLIER_METRIC_RULES in welcome.features,
+            is_earlier_job=EARLIER_RULES in welcome.features,
             # Welcome lists a value that the strategy needs a second time, if it is a metric too.
             strategy_scalars=[m.name for m in welcome.metrics if m.name in pooled_only and not m.pooled_only],
         ),
-        checks_script=SCRIPT_CHECKS in welcome.features,
         directions={m.name: m.direction for m in welcome.metrics if m.direction},
         starts_from_file=welcome.initial_model not in ("", name_initial_model(None)),
     )

@@ -60,10 +60,8 @@ HOLDS_UPDATES: Final = "holds-updates"
 CONCORDANCE_VARIANCE: Final = "concordance-variance"
 # Since 0.11.0. The job has no spec.seed, so a silo should train and evaluate with a secret in place of Welcome's seed.
 SECRET_SEEDS: Final = "secret-seeds"
-# Since 0.12.0. The job has a script, and began under a release that compares it with the sample and probes its loss.
-SCRIPT_CHECKS: Final = "script-checks"
-# Since 0.12.0. The job began under an earlier release, so the checks of metrics that 0.12 has added do not fail it.
-EARLIER_METRIC_RULES: Final = "earlier-metric-rules"
+# Since 0.12.0. The job began under an earlier release, so the checks of scripts and metrics in 0.12 do not fail it.
+EARLIER_RULES: Final = "rules-before-0.12"
 
 # ---- In both
 

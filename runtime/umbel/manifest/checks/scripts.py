@@ -15,8 +15,7 @@ from umbel.manifest.checks.compatibility import ONLY_EVALUATES, QUORUM_SILOS, Se
 from umbel.manifest.checks.privacy_conflicts import Exclusion, privacy_unit
 from umbel.manifest.errors import Fault, kind
 from umbel.manifest.fields.config import SCALARS
-from umbel.manifest.fields.job import FederatedJob, Spec
-from umbel.manifest.migration import has_rules_of
+from umbel.manifest.fields.job import Spec
 from umbel.manifest.traits import Trait
 
 FEDERATE = "make a client with `federate`, and name it in spec.app.client"
@@ -108,11 +107,6 @@ _TABLE: tuple[tuple[str, Setting, str, str], ...] = (
     ),
 )
 EXCLUSIONS = tuple(Exclusion(SCRIPT, setting, field, why, remedy) for field, setting, why, remedy in _TABLE)
-
-
-def checks_script(job: FederatedJob) -> bool:
-    """Whether the silos apply the checks of scripts that 0.12 has added."""
-    return job.spec.app.script is not None and has_rules_of(job, "0.12")
 
 
 def refusals(spec: Spec) -> Iterator[Fault]:
