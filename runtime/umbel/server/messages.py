@@ -12,12 +12,12 @@ from umbel.common.contracts.gain_baselines import name_initial_model
 from umbel.common.contracts.protocol_features import (
     BY_SILO,
     CONCORDANCE_VARIANCE,
-    EARLIER_RULES,
     ENCRYPTED_SPOOL,
     EVALUATION_JOB,
     EXAMPLE_PRIVACY,
     FREE_REPEATS,
     HOLDS_UPDATES,
+    RULES_OF_0_12,
     SECRET_SEEDS,
 )
 from umbel.common.contracts.releases import OLDEST_SUPPORTED, is_too_old
@@ -173,8 +173,8 @@ def welcome(
         for m in job.spec.metrics
     ]
     announced = [*privacy_features(job), *([ENCRYPTED_SPOOL] if job.spec.server.spool else [])]
-    if not has_rules_of(job, "0.12"):
-        announced.append(EARLIER_RULES)
+    if has_rules_of(job, "0.12"):
+        announced.append(RULES_OF_0_12)
     noise = noise_of(job)
     return pb.ServerMessage(
         welcome=pb.Welcome(

@@ -26,7 +26,7 @@ from umbel.client.scripts.probe import KILL_SECONDS, STOP_SECONDS
 from umbel.client.work.user_code import UserCode
 from umbel.common.contracts.failure_codes import FILE_NOT_IN_IMAGE
 from umbel.common.contracts.failure_report import Failure
-from umbel.common.contracts.protocol_features import EARLIER_RULES
+from umbel.common.contracts.protocol_features import RULES_OF_0_12
 from umbel.manifest.merging import ROLE_KEY
 from umbel.sdk.api import WrongResult
 from umbel.sdk.step_counter import TRIAL_STEPS
@@ -70,7 +70,7 @@ class PreflightTrial:
         task = messages.task_request(welcome.preflight.task, buffer_values=False)
         self._training = replace(task, accepts_partial=True, receipt=0)
         self._trains = bool(task.rounds) and ROLE_KEY not in messages.job(welcome).config
-        self._probes = code.is_script and EARLIER_RULES not in welcome.features
+        self._probes = code.is_script and RULES_OF_0_12 in welcome.features
 
     async def check(self) -> None:
         """Raises CodeFault if the code fails."""

@@ -12,7 +12,6 @@ from umbel.common.contracts.gain_baselines import name_initial_model
 from umbel.common.contracts.protocol_features import (
     ALGORITHMS,
     COUNTS_PARTICIPATIONS,
-    EARLIER_RULES,
     ENCODED_MODELS,
     EVALUATION_JOB,
     HALF_PRECISION,
@@ -20,6 +19,7 @@ from umbel.common.contracts.protocol_features import (
     KEEPS_FILES,
     LEAVING,
     MODEL_DIFFERENCES,
+    RULES_OF_0_12,
 )
 from umbel.core.task_batch import JoinedJob
 from umbel.manifest.merging import ROLE_KEY
@@ -114,7 +114,7 @@ def job(welcome: pb.Welcome) -> JoinedJob:
             has_noise=bool(welcome.noise_json),
             subgroups=subgroups(welcome),
             pooled_only=pooled_only,
-            is_earlier_job=EARLIER_RULES in welcome.features,
+            is_earlier_job=RULES_OF_0_12 not in welcome.features,
             # Welcome lists a value that the strategy needs a second time, if it is a metric too.
             strategy_scalars=[m.name for m in welcome.metrics if m.name in pooled_only and not m.pooled_only],
         ),

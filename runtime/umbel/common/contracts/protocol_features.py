@@ -60,8 +60,8 @@ HOLDS_UPDATES: Final = "holds-updates"
 CONCORDANCE_VARIANCE: Final = "concordance-variance"
 # Since 0.11.0. The job has no spec.seed, so a silo should train and evaluate with a secret in place of Welcome's seed.
 SECRET_SEEDS: Final = "secret-seeds"
-# Since 0.12.0. The job began under an earlier release, so the checks of scripts and metrics in 0.12 do not fail it.
-EARLIER_RULES: Final = "rules-before-0.12"
+# Since 0.12.0. The job began under 0.12 or later, so the checks of scripts and metrics in that release may fail it.
+RULES_OF_0_12: Final = "rules-of-0.12"
 
 # ---- In both
 
