@@ -42,7 +42,7 @@ def train(batches):
         in_steps += time.process_time() - began
     return in_steps
 
-for _ in script.rounds(range(epochs + 1), model, examples=100, keep=[optimizer]):
+for _ in script.rounds(range(epochs + 1), model, examples=100):
     marks.append(time.process_time())
     in_steps = train(script.steps(batches))
     began = time.process_time()

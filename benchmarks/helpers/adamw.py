@@ -18,7 +18,7 @@ optimizer = torch.optim.AdamW(model.parameters())
 for weights in model:
     weights.grad = torch.full_like(weights, 1e-3)
 optimizer.step()  # so that it has its state
-for _ in script.rounds(range(10), model, examples=100, keep=[optimizer]):
+for _ in script.rounds(range(10), model, examples=100):
     for weights in model:
         weights.detach().add_(1e-3)
 print(Path("/proc/self/status").read_text().split("RssAnon:")[1].split()[0])

@@ -14,7 +14,7 @@ head = torch.nn.Sequential(torch.nn.BatchNorm1d(WIDTH), torch.nn.Linear(WIDTH, 1
 model = torch.nn.Sequential(backbone.requires_grad_(False), head)
 optimizer = torch.optim.SGD(head.parameters(), lr=0.01)
 features = torch.randn(32, WIDTH)  # the backbone is not run, so that the CPU time is Umbel's
-for _ in script.rounds(range(1000), model, examples=100, keep=[optimizer], send_frozen=sys.argv[2] == "sent"):
+for _ in script.rounds(range(1000), model, examples=100, send_frozen=sys.argv[2] == "sent"):
     optimizer.zero_grad()
     head(features).square().mean().backward()
     optimizer.step()

@@ -7,6 +7,8 @@ spec:
     script: train.py
     args: ["{data}"]
     sample: sample.csv  # made-up rows, from which the server gets the initial model
+  data:
+    features: [bill_length_mm, bill_depth_mm, flipper_length_mm]
   privacy: {secureAggregation: Quorum}
   rounds: {total: 20, timeoutSeconds: 60}
   metrics:

@@ -53,7 +53,7 @@ def main():
     training, held_out = loaders(*own_digits())
     model = network()
     optimizer = torch.optim.SGD(model.parameters(), lr=0.1)
-    for epoch in script.rounds(range(10), model, examples=len(training.dataset), keep=[optimizer]):
+    for epoch in script.rounds(range(10), model, examples=len(training.dataset)):
         train(model, optimizer, script.steps(training))
         script.exchange()
         print(epoch + 1, script.report(len(held_out.dataset), **evaluate(model, held_out)))

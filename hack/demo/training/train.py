@@ -8,7 +8,7 @@ import numpy as np
 from umbel import script
 
 SPECIES = ["Adelie", "Chinstrap", "Gentoo"]
-FEATURES = ["bill_length_mm", "bill_depth_mm", "flipper_length_mm"]
+FEATURES = script.data(features=["bill_length_mm", "bill_depth_mm", "flipper_length_mm"]).features
 CENTER = [44, 17, 200]  # the same in every silo, as is the scale
 SCALE = [5, 2, 14]
 LEARNING_RATE = 0.3
