@@ -17,7 +17,7 @@ optimizer = torch.optim.Adam(model.parameters(), 0.1)
 scheduler = torch.optim.lr_scheduler.ExponentialLR(optimizer, 0.9)
 loader = torch.utils.data.DataLoader(train, 8, shuffle=True)
 model, optimizer, scheduler, loader = accelerator.prepare(model, optimizer, scheduler, loader)
-for _ in script.rounds(range(2), model, examples=len(train), keep=[optimizer, scheduler]):
+for _ in script.rounds(range(2), model, examples=len(train)):
     for batch in loader:
         with accelerator.accumulate(model):
             accelerator.backward((model(batch[:, :3]) - batch[:, 3:]).square().mean())

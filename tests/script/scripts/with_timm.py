@@ -25,7 +25,7 @@ ema = ModelEmaV3(model, decay=0.5)
 optimizer = create_optimizer_v2(model, "sgd", lr=0.01)
 scheduler, epochs = create_scheduler_v2(optimizer, "cosine", num_epochs=2)
 both = torch.nn.ModuleDict({"model": model, "ema": ema.module})
-for epoch in script.rounds(range(epochs), both, examples=len(train), keep=[optimizer, scheduler]):
+for epoch in script.rounds(range(epochs), both, examples=len(train), keep=[scheduler]):
     for batch in train.split(8):
         optimizer.zero_grad()
         measure(model, batch).backward()
