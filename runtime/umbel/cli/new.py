@@ -146,7 +146,7 @@ def _files(template: str, name: str) -> dict[str, str]:
     manifest = "job.yaml.template" if template in CLIENTS else "script.yaml.template"
     sources = {"job.yaml": SOURCES / manifest, "simulation.yaml": SOURCES / "simulation.yaml.template"}
     sources |= {source.name.removesuffix(".template"): source for source in (SOURCES / template).iterdir()}
-    features = "" if template == "transformers" else "    features: [age, pressure, weight, pulse]\n"  # texts have none
+    features = f"    features: [{'text' if template == 'transformers' else 'age, pressure, weight, pulse'}]\n"
     lr = 0.003 if template == "transformers" else 0.1
     values = {"name": name, "suffix": _suffix(template), "features": features, "lr": lr}
     values["evaluation"] = INITIAL_EVALUATION if template == "transformers" else ""  # whose users mostly fine-tune

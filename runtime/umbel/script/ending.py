@@ -47,7 +47,7 @@ NOT_PUBLISHED = {
     "no evaluation": "the job has not asked this silo to evaluate a closing round",
     "changed after closing": "the weights are not those that the closing round has made; load them before `exchange`",
     "same closing": "the closing round has sent unchanged weights, so published metrics keep their values; give the "
-    "results of a test set new names in spec.metrics, as in {name: test_loss, mean: true}, and restore weights with "
+    "results of a test set new names in spec.metrics, as in {name: test_loss}, and restore weights with "
     "`load_state_dict`",
     "other module": "the script has evaluated a copy of the module that `rounds` or the trainer got, with other "
     "weights; load the final weights into that module with `load_state_dict`, and evaluate only that",

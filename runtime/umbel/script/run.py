@@ -48,8 +48,8 @@ from umbel.sdk.seeding import mix_secret
 LOW_CAP = "the script needs {0} rounds unless it stops early, but spec.rounds.total is {1}; raise or remove it"
 NOTICES = {
     "resumed": (
-        "the script was restarted, and has resumed with the objects in `keep` and the checkpoint of its trainer, if "
-        "it has one; all other state was reset"
+        "the script was restarted, and has resumed with its optimizers and schedulers or its trainer's checkpoint, and "
+        "the objects in `keep`; all other state was reset"
     ),
     "split batches": (
         "`steps` does not end an epoch early, because with Opacus's BatchMemoryManager that would make epsilon "
