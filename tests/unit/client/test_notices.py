@@ -10,6 +10,7 @@ import pytest
 
 from umbel.client.reporting import notices
 from umbel.client.reporting.notices import CODE, METRIC, Notice, Notices
+from umbel.common.contracts import failure_report
 
 
 def test_each_problem_is_reported_once(tmp_path: Path) -> None:
@@ -70,6 +71,23 @@ def test_the_place_is_not_in_an_installed_package() -> None:
     with pytest.raises(np.linalg.LinAlgError) as caught:
         np.linalg.inv(np.zeros((2, 2)))
     assert "(test_notices.py, line " in notices.raised(caught.value)[0]
+
+
+@pytest.mark.parametrize(
+    ("framework", "error", "reason", "remedy"),
+    [
+        ("jax", RuntimeError("RESOURCE_EXHAUSTED: Out of memory while trying"), "Memory", "use smaller batches"),
+        ("jax", ValueError("RESOURCE_EXHAUSTED: Out of memory while trying"), "Memory", "use smaller batches"),
+        ("torch", RuntimeError("CUDA error: out of memory\nSearch for"), "Memory", "use smaller batches"),
+        ("torch", RuntimeError("CUDA error: CUBLAS_STATUS_ALLOC_FAILED when"), "Memory", "use smaller batches"),
+        ("torch", RuntimeError("CUDA error: device-side assert triggered"), "Code", "CUDA_LAUNCH_BLOCKING=1"),
+        ("torch", RuntimeError("the note says CUDA error: out of memory"), "Code", "RuntimeError: the note"),
+    ],
+)
+def test_a_gpus_failure_without_a_type_of_its_own_is_recognized(monkeypatch, framework, error, reason, remedy):
+    monkeypatch.setitem(sys.modules, framework, sys.modules.get(framework, SimpleNamespace()))
+    assert failure_report.reason_of(error) == reason
+    assert remedy in notices.raised(error)[0][:100]
 
 
 def test_the_remedy_for_a_full_gpu_fits_into_a_notice(monkeypatch):

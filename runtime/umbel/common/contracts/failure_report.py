@@ -3,8 +3,9 @@
 A job's author cannot read a silo's log, and an exception's message may quote the silo's data. So the message never
 leaves. The reason and the code always do. The exception's type, file and line leave only if the site allows it.
 
-A reason follows from an exception's type, and never from its message. One of Umbel's own exceptions declares its reason
-in the class attribute ``failure``, and its entry of `umbel.common.contracts.failure_codes` in the attribute ``code``.
+A reason follows from an exception's type, and from its message only if a GPU's library begins it with a status. One of
+Umbel's own exceptions declares its reason in the class attribute ``failure``, and its entry of
+`umbel.common.contracts.failure_codes` in the attribute ``code``.
 """
 
 import errno
@@ -39,7 +40,21 @@ KILLED: Final = f"{BY_SIGKILL}; the machine may be out of memory"
 
 # The frameworks' own types for a full device, by module. A module that was never imported has raised nothing.
 OUT_OF_MEMORY = {"torch.cuda": "OutOfMemoryError", "tensorflow.errors": "ResourceExhaustedError"}
+# How the messages begin where there is no such type: in JAX, and in torch if CUDA or one of its libraries cannot start.
+OUT_OF_MEMORY_STATUSES = {
+    "jax": ("RESOURCE_EXHAUSTED:",),
+    "torch": (
+        "CUDA error: out of memory",
+        "CUDA driver error: out of memory",
+        "CUDA error: CUBLAS_STATUS_ALLOC_FAILED",
+        "cuDNN error: CUDNN_STATUS_ALLOC_FAILED",
+        "cuDNN error: CUDNN_STATUS_INTERNAL_ERROR_DEVICE_ALLOCATION_FAILED",
+        "MPS backend out of memory",
+    ),
+}
+GPU_ERROR_STATUSES = {"torch": ("CUDA error:", "CUDA driver error:")}
 GPU_FULL = "the GPU is out of memory, so use smaller batches, or a GPU that no other process uses"
+GPU_FAILED = "a call to the GPU has failed, so set CUDA_LAUNCH_BLOCKING=1 or run on a CPU to find its line"
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,10 +122,15 @@ def describe_end(code: int) -> str:
 
 
 def add_remedy(text: str, error: BaseException) -> str:
-    """Puts the remedy for a full GPU or a missing file before an exception's text, which a notice may cut off."""
-    remedies = (GPU_FULL if _is_gpu_full(each) else advise_on_missing_file(each) for each in _with_causes(error))
+    """Puts the remedy for a GPU's failure or a missing file before an exception's text, which a notice may cut off."""
+    remedies = (_advise_on_gpu(each) or advise_on_missing_file(each) for each in _with_causes(error))
     remedy = next(filter(None, remedies), "")
     return f"{remedy}: {text}" if remedy else text
+
+
+def is_gpu_failure(error: BaseException) -> bool:
+    """Whether the GPU is full, or CUDA has reported an error."""
+    return any(map(_advise_on_gpu, _with_causes(error)))
 
 
 def reason_of(error: BaseException) -> str:
@@ -188,5 +208,19 @@ def _is_out_of_memory(error: BaseException) -> bool:
     return _is_gpu_full(error)
 
 
+def _advise_on_gpu(error: BaseException) -> str:
+    if _is_gpu_full(error):
+        return GPU_FULL
+    return GPU_FAILED if _has_status(error, GPU_ERROR_STATUSES) else ""
+
+
 def _is_gpu_full(error: BaseException) -> bool:
-    return any(isinstance(error, getattr(sys.modules.get(module), name, ())) for module, name in OUT_OF_MEMORY.items())
+    types = (getattr(sys.modules.get(module), name, ()) for module, name in OUT_OF_MEMORY.items())
+    return isinstance(error, tuple(types)) or _has_status(error, OUT_OF_MEMORY_STATUSES)
+
+
+def _has_status(error: BaseException, statuses: Mapping[str, tuple[str, ...]]) -> bool:
+    """Whether the message begins with a status of an imported framework. JAX raises some of them as a ValueError."""
+    message = error.args[0] if isinstance(error, RuntimeError | ValueError) and error.args else None
+    imported = (beginnings for module, beginnings in statuses.items() if module in sys.modules)
+    return isinstance(message, str) and any(map(message.startswith, imported))
