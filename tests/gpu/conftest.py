@@ -1,7 +1,9 @@
 """Finds the accelerator, and ends the run with a table for a report."""
 
+import contextlib
 import functools
 import platform
+from collections.abc import Iterator
 from importlib import metadata
 from typing import Any, NamedTuple
 
@@ -30,6 +32,15 @@ def find_accelerator() -> Accelerator:
 @pytest.fixture
 def accelerator() -> Accelerator:
     return find_accelerator()
+
+
+@pytest.fixture
+def gpu(accelerator: Accelerator) -> Iterator[str]:
+    """The accelerator's device. Without one, it is the CPU, on which Umbel then takes a GPU's code paths."""
+    from gpu_paths import as_on_gpu
+
+    with as_on_gpu() if accelerator.kind == "cpu" else contextlib.nullcontext():
+        yield accelerator.kind
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:

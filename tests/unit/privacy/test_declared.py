@@ -11,7 +11,7 @@ from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
 import umbel
-from umbel.frameworks.torch.dp_sgd import clipped_gradients
+from umbel.frameworks.torch.dp_sgd import limits as microbatch_limits
 from umbel.privacy.rdp_accountant import Allowance
 
 from .declared_losses import CLIP, accuracy, classifying, counting, declared
@@ -55,7 +55,7 @@ def test_rounds_equal_those_of_opacus_on_the_same_batches():
 
 def test_each_person_is_in_each_batch_by_chance_with_all_rows(monkeypatch):
     """With 20 persons and a rate of 1/10, an eighth of the batches are empty, and a third have several parts."""
-    monkeypatch.setattr(clipped_gradients, "MAX_UNITS", 2)
+    monkeypatch.setattr(microbatch_limits, "MAX_UNITS", 2)
     silo = counting(torch.eye(40), 2, lambda dataset: np.arange(40) % 20)
     counts = 2 * np.concatenate([silo.fit(round_=number)["weight"] for number in range(1, 21)])
     assert silo.counter.done == 10
@@ -64,7 +64,7 @@ def test_each_person_is_in_each_batch_by_chance_with_all_rows(monkeypatch):
 
 
 def test_a_worker_loads_a_batch_in_parts(monkeypatch):
-    monkeypatch.setattr(clipped_gradients, "MAX_UNITS", 2)
+    monkeypatch.setattr(microbatch_limits, "MAX_UNITS", 2)
     np.testing.assert_allclose(counting(torch.eye(7), 7, num_workers=1).fit()["weight"], 1, atol=1e-5)
 
 

@@ -5,12 +5,14 @@ import logging
 import numpy as np
 import pytest
 import torch
+from gpu_paths import as_on_gpu
 from torch import nn
 from torch.nn.functional import binary_cross_entropy_with_logits, cross_entropy
 from torch.nn.utils.rnn import pack_padded_sequence, pad_sequence
 from torch.utils.data import DataLoader
 
-from umbel.frameworks.torch.dp_sgd import clipped_gradients, factors
+from umbel.frameworks.torch.dp_sgd import clipped_gradients, factors, limits
+from umbel.frameworks.torch.dp_sgd.clipping import Clipping
 from umbel.frameworks.torch.dp_sgd.units import ExampleStack, UnitGroup
 
 from .declared_losses import CLIP, classifying
@@ -136,6 +138,16 @@ def test_a_step_is_the_sum_of_clipped_gradients_and_neighbors_differ_by_the_boun
         assert np.linalg.norm(summed(neighbor, **given).gradient_sum - whole) <= bound * 1.001
 
 
+@pytest.mark.parametrize("case", CASES)
+def test_a_step_on_a_gpu_is_the_sum_of_clipped_gradients(case):
+    given = CASES[case]
+    with as_on_gpu():
+        whole, module = summed(ROWS, **given)
+    alone = DataLoader(ROWS, 1, collate_fn=given.get("collate_fn"))
+    expected = sum(clipped(module, given.get("loss", classifying), [batch]) for batch in alone)
+    np.testing.assert_allclose(whole, expected, atol=0.02 if "bfloat16" in case else 2e-5)
+
+
 @pytest.mark.parametrize(
     ("case", "vectorized"),
     [
@@ -166,7 +178,7 @@ def test_no_gradient_of_a_wide_layer_is_built_for_an_example():
 def test_terms_that_cancel_cannot_hide_a_norm():
     inputs, at_outputs = 1e8 * torch.ones(1, 2, 50), torch.randn(1, 1, 50) * torch.tensor([1, -1 + 1e-7])[:, None]
     found, total = factors.Factors(inputs, at_outputs), torch.zeros(50, 50)
-    found.add_to(total, torch.tensor([True]), 1 / found.norms())
+    found.add_to(total, Clipping(found.norms(), 1.0, 1, on_gpu=False))
     assert total.norm() <= 1
 
 
@@ -175,32 +187,42 @@ def test_a_huge_gradient_keeps_the_bound(value, norm):
     """The second needs a scale of 7e-46, which float32 would round to twice that."""
     rows = torch.zeros(2, 1, 8)
     rows[0, 0, 0] = value
+    module = torch.nn.Linear(8, 8, False)
     gradients = clipped_gradients.ClippedGradients(
-        torch.nn.Linear(8, 8, False), lambda model, x: model(x)[0, 0] * x[0, 0], 1.0
+        module, lambda model, x: model(x)[0, 0] * x[0, 0], 1.0, limits.Limits.of(module, 2)
     )
     gradients.add(UnitGroup([1, 1], [ExampleStack([0, 1], rows)]), totals := gradients.zeros())
     assert totals[0].norm() == pytest.approx(norm, abs=1e-5)
 
 
 def test_a_batch_with_large_activations_is_computed_in_parts(monkeypatch):
-    sizes, add = [], clipped_gradients.ClippedGradients._add_clipped
+    sizes, add = [], clipped_gradients.ClippedGradients.add_rows
 
-    def noting(self, gradients, totals):
+    def noting(self, gradients, count, totals):
         sizes.append(len(gradients[-1]))  # of the last bias
-        add(self, gradients, totals)
+        add(self, gradients, count, totals)
 
-    monkeypatch.setattr(clipped_gradients.ClippedGradients, "_add_clipped", noting)
+    monkeypatch.setattr(clipped_gradients.ClippedGradients, "add_rows", noting)
     whole, _ = summed(ROWS, Words)
-    monkeypatch.setattr(clipped_gradients, "MAX_ACTIVATIONS", 4000)
+    monkeypatch.setattr(limits, "MAX_ACTIVATIONS", 4000)
     np.testing.assert_allclose(summed(ROWS, Words).gradient_sum, whole, atol=2e-5)
     whole_size, *part_sizes = sizes
     assert whole_size == sum(part_sizes) == len(ROWS)
     assert 2 <= max(part_sizes) <= len(ROWS) / 2
 
 
+@pytest.mark.parametrize(("loss", "tolerance"), [(classifying, 2e-5), (root_in_bfloat16, 0.02)])
+def test_a_person_is_clipped_as_a_whole_on_a_gpu(loss, tolerance):
+    rows = [(*row, name) for row, name in zip(ROWS, [0, 1, 0, 2, 1, 0, 0, 3], strict=True)]
+    with as_on_gpu():
+        whole, module = summed(rows, loss=loss, persons=lambda dataset: [person for _, _, person in dataset])
+    by_person = [list(DataLoader([row for row in rows if row[2] == name])) for name in range(4)]
+    np.testing.assert_allclose(whole, sum(clipped(module, loss, it) for it in by_person), atol=tolerance)
+
+
 @pytest.mark.parametrize("at_once", [2, 256])
 def test_a_person_is_clipped_as_a_whole(at_once, monkeypatch):
-    monkeypatch.setattr(clipped_gradients, "MAX_UNITS", at_once)
+    monkeypatch.setattr(limits, "MAX_UNITS", at_once)
     rows = [(*row, name) for row, name in zip(ROWS, "abacbaad", strict=True)]
     whole, module = summed(rows, persons=lambda dataset: [person for _, _, person in dataset])
     by_person = [list(DataLoader([(x, y, person) for x, y, person in rows if person == name])) for name in "abcd"]

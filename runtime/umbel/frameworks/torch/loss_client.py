@@ -16,7 +16,7 @@ from umbel.frameworks.torch.adapter import Source, TorchAdapter
 from umbel.frameworks.torch.dp_sgd.batches import indices_of
 from umbel.sdk.api import Client, Update
 from umbel.sdk.batches import Batches
-from umbel.sdk.context import Context, call_of
+from umbel.sdk.context import Context, call_of, rehearsing
 
 if TYPE_CHECKING:
     from umbel.frameworks.torch.dp_sgd.declared_training import DeclaredTraining
@@ -127,13 +127,11 @@ class LossClient(TorchAdapter):
     def check_dp_sgd(self, ctx: Context) -> str:
         ctx = self._same_context(ctx)
         training = self._new_training(ctx)
-        training.try_loss()
-        return "; warning: ".join(
-            [
-                str(training.noise),
-                *(remark.code.message if remark.code else remark.text for remark in training.compare_with_batches(ctx)),
-            ]
-        )
+        with rehearsing(ctx, max(1, ctx.round)):  # `optimizer` may divide by the round's number
+            self._create_optimizer(training, self._managed_module(ctx).module, ctx)
+        line = "; ".join(filter(None, [str(training.noise), training.try_loss()]))
+        remarks = training.compare_with_batches(ctx)
+        return "; warning: ".join([line, *(remark.code.message if remark.code else remark.text for remark in remarks)])
 
     def _check_privacy_terms(self, ctx: Context) -> None:
         dp_sgd = call_of(ctx).dp_sgd
@@ -165,9 +163,6 @@ class LossClient(TorchAdapter):
     def _fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
         training = self._new_training(ctx)
         self._training = training
-        if ctx.round.bit_count() == 1:  # in rounds 1, 2, 4, 8 and so on, each time with other rows
-            self._managed_module(ctx).load(parameters, ctx)
-            call_of(ctx).report.add(*training.compare_with_batches(ctx))
         try:
             update = super()._fit(parameters, ctx)
         finally:
@@ -185,8 +180,17 @@ class LossClient(TorchAdapter):
     def _call_train(self, module: torch.nn.Module, batches: Loader, ctx: Context) -> None:
         assert self._training is not None
         if self._optimizer is None:
-            self._optimizer = build(partial(self._make_optimizer, module), ctx)
-            if not isinstance(self._optimizer, torch.optim.Optimizer):
-                raise refusals.refusal(refusals.NO_OPTIMIZER, type(self._optimizer).__name__)
-            self._training.restrict_to(self._optimizer)
+            self._optimizer = self._create_optimizer(self._training, module, ctx)
+            if ctx.round.bit_count() == 1:  # in rounds 1, 2, 4, 8 and so on, each time with other rows
+                call_of(ctx).report.add(*self._training.compare_with_batches(ctx))
         self._training.train(self._optimizer, batches)
+
+    def _create_optimizer(
+        self, training: DeclaredTraining, module: torch.nn.Module, ctx: Context
+    ) -> torch.optim.Optimizer:
+        """Has to precede any call of the loss, because the user's function may move the module to its device."""
+        optimizer = build(partial(self._make_optimizer, module), ctx)
+        if not isinstance(optimizer, torch.optim.Optimizer):
+            raise refusals.refusal(refusals.NO_OPTIMIZER, type(optimizer).__name__)
+        training.restrict_to(optimizer)
+        return optimizer

@@ -3,13 +3,16 @@
 The loss never sees two examples. It runs under `torch.func.vmap`, which gives the results of separate calls. If vmap
 cannot run the model, it is called for one example after the other, which works for whatever autograd does.
 Under vmap, the gradients of linear layers and embeddings are never materialized: `factors` has their ghost clipping.
+
+A GPU selects its kernels by the size of a batch, and kernels round differently. Below float32, an example could thus
+move the others' gradients just by being sampled. So there each call of vmap is filled to a fixed number of rows.
 """
 
 import logging
-import math
 import warnings
-from collections.abc import Callable, Iterator, Sequence
-from functools import partial
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from functools import cache, partial
 from typing import Any
 
 import torch
@@ -18,152 +21,209 @@ from torch.utils._pytree import tree_leaves, tree_map
 
 from umbel.frameworks.common import dp_sgd_refusals as refusals
 from umbel.frameworks.common.dp_sgd_refusals import refusal
+from umbel.frameworks.torch.device_memory import reraise_gpu_failure
+from umbel.frameworks.torch.dp_sgd.buckets import make_buckets
+from umbel.frameworks.torch.dp_sgd.clipping import Clipping, combine_norms
 from umbel.frameworks.torch.dp_sgd.factors import Factors, GhostPlan, LayerRecorder, plan_ghost_clipping
 from umbel.frameworks.torch.dp_sgd.gradient_counts import GradientCounts
+from umbel.frameworks.torch.dp_sgd.limits import Limits
 from umbel.frameworks.torch.dp_sgd.units import ExampleStack, UnitGroup
+from umbel.frameworks.torch.precision import uses_tf32
 from umbel.sdk.api import Unsupported
 
 log = logging.getLogger("umbel.client")
 
-# Limits for the memory of one microbatch.
-MAX_GRADIENT_VALUES = 1 << 22
-MAX_UNITS = 256
-# Half of the Poisson batches of about 256 would need a second pass for a few units. A silo allows so many more. A
-# simulation does not, since that changes the last bits of its sums.
-SPARE_UNITS = 64
-MAX_ACTIVATIONS = 1 << 24  # values that are saved for the backward pass
+MAX_FILLED_RAGGED = 32  # examples of many shapes would each be filled to a whole batch
+CONVOLUTIONS = (nn.Conv1d, nn.Conv2d, nn.Conv3d, nn.ConvTranspose1d, nn.ConvTranspose2d, nn.ConvTranspose3d)
 
 Loss = Callable[[nn.Module, Any], Any]
 
 
-def choose_microbatch_size(module: nn.Module, first: UnitGroup, persons: bool, spare_units: int = 0) -> int:
+def choose_microbatch_size(module: nn.Module, first: UnitGroup, limits: Limits, *, persons: bool) -> int:
     """Returns how many units like the ``first`` are loaded at a time. Each person needs a whole gradient."""
     leaves = tree_leaves([stack.batches for stack in first.stacks])
     input_values: int = sum(leaf.numel() for leaf in leaves if isinstance(leaf, Tensor))
-    max_units = _max_full_gradients(module) if persons else MAX_UNITS + spare_units
-    return max(1, min(max_units, MAX_ACTIVATIONS // max(1, input_values)))
-
-
-def _max_full_gradients(module: nn.Module) -> int:
-    """Returns how many whole gradients of the module may exist at a time."""
-    gradient_values: int = sum(parameter.numel() for parameter in module.parameters() if parameter.requires_grad)
-    return max(1, min(MAX_UNITS, MAX_GRADIENT_VALUES // max(1, gradient_values)))
+    max_units = limits.count_full_gradients(module) if persons else limits.units
+    return max(1, min(max_units, limits.activations // max(1, input_values)))
 
 
 class ClippedGradients:
     """The clipped gradients of a module's trained parameters. A unit's gradient is the mean over its examples.
 
+    Args:
+        may_be_ragged: Whether the loader's settings suggest that the examples differ in shape.
+
     Attributes:
-        vectorized: Whether vmap is used. Becomes False when vmap fails.
+        buckets: The parameters of each flat tensor in a step's ``totals``.
     """
 
     def __init__(
-        self, module: nn.Module, loss: Loss, clip: float, vectorized: bool = True, spare_units: int = 0
+        self,
+        module: nn.Module,
+        loss: Loss,
+        clip: float,
+        limits: Limits,
+        *,
+        vectorized: bool = True,
+        may_be_ragged: bool = False,
     ) -> None:
-        self._max_units = MAX_UNITS + spare_units
+        self._limits = limits
+        self._max_filled = MAX_FILLED_RAGGED if may_be_ragged else limits.units
         self._module = module
         self._loss = loss
         self._clip = clip
-        self.vectorized = vectorized
+        self._vectorized = vectorized
+        self._failed = set[object]()  # the results of `_get_failure_key` for which vmap has failed
         self._with_loss = _WithLoss(module, loss)
         self._named_parameters = {
             name: parameter for name, parameter in self._with_loss.named_parameters() if parameter.requires_grad
         }
         self.parameters = list(self._named_parameters.values())
+        # Under vmap, a CPU gains nothing from buckets.
+        self.buckets = make_buckets(self.parameters, joins=limits.on_gpu or not vectorized)
         self._plans: dict[object, GhostPlan] = {}  # by the shapes and dtypes of the examples
         self.counts = GradientCounts()
         if any(parameter.is_complex() for parameter in self.parameters):
             raise refusal(refusals.COMPLEX)
+        convolves = any(isinstance(layer, CONVOLUTIONS) for layer in module.modules())
+        self._uses_tf32 = any(uses_tf32(bucket.device, convolves=convolves) for bucket in self.buckets)
 
-    def zeros(self, *rows: int) -> list[Tensor]:
-        """Returns a tensor like each parameter, in at least float32."""
-        return [p.new_zeros((*rows, *p.shape), dtype=_at_least_float32(p)) for p in self.parameters]
+    def zeros(self) -> list[Tensor]:
+        """Returns the ``totals`` of a step without noise."""
+        return [torch.zeros(bucket.shape, dtype=bucket.dtype, device=bucket.device) for bucket in self.buckets]
 
     def add(self, microbatch: UnitGroup, totals: list[Tensor]) -> None:
         """Adds each unit's clipped gradient to ``totals``. With a clip, one that is not finite counts as zero."""
         one_example_per_unit = len(microbatch.sizes) == sum(microbatch.sizes)
         if one_example_per_unit:
-            for _, gradients in self._per_example_gradients(microbatch, factored=True):
-                self._add_clipped(gradients, totals)
+            for indices, gradients in self._per_example_gradients(microbatch, factored=True):
+                self.add_rows(gradients, len(indices), totals)
             return
         # A person's gradients are averaged before they are clipped, so they have to be materialized.
         sizes = torch.tensor(microbatch.sizes)
         unit_of_example = torch.repeat_interleave(sizes)  # sizes [2, 1] give [0, 0, 1]
-        sums = self.zeros(len(sizes))
+        sums: list[Any] = [p.new_zeros((len(sizes), *p.shape), dtype=_at_least_float32(p)) for p in self.parameters]
         for indices, gradients in self._per_example_gradients(microbatch, factored=False):
+            units = unit_of_example[indices]
             for total, rows in zip(sums, gradients, strict=True):
                 assert isinstance(rows, Tensor), "they are not factored"
-                total.index_add_(0, unit_of_example[indices].to(total.device), rows.to(total.dtype))
-        means = [total.div_(sizes.to(total).view(-1, *[1] * (total.dim() - 1))) for total in sums]
-        self._add_clipped(means, totals)
+                units = units.to(total.device)
+                total.index_add_(0, units, rows[: len(indices)].to(total.dtype))
+        for total in sums:
+            sizes = sizes.to(total.device)
+            total.div_(sizes.view(-1, *[1] * (total.dim() - 1)))
+        self.add_rows(sums, len(sizes), totals)
 
-    def _add_clipped(self, gradients: Sequence[Tensor | Factors], totals: list[Tensor]) -> None:
+    def add_rows(self, gradients: list[Tensor | Factors], count: int, totals: list[Tensor]) -> None:
         """Adds Σᵢ min(1, clip / ‖gᵢ‖)·gᵢ, where the norm is over all parameters. With a clip of 1, the gradients (3, 4)
-        and (0.1, 0) add (0.7, 0.8). Both arguments have an entry for each parameter."""
-        flat_gradients: list[Tensor | Factors] = []
-        norms_by_parameter = []
-        for gradient in gradients:
-            if isinstance(gradient, Factors):
-                flat_gradients.append(gradient)
-                norms_by_parameter.append(gradient.norms())
-            else:
-                rows = gradient.reshape(len(gradient), -1).to(_at_least_float32(gradient))
-                flat_gradients.append(rows)
-                norms_by_parameter.append(torch.linalg.vector_norm(rows, dim=1))
-        norms = torch.stack([norm.cpu().double() for norm in norms_by_parameter]).square().sum(0).sqrt()
-        self.counts.count(norms)
-        if math.isinf(self._clip):  # as in a plain loop, a gradient that is not finite spoils the step
-            counted = torch.ones_like(norms, dtype=torch.bool)
-            scales = torch.ones_like(norms)
-        else:
-            counted = norms.isfinite()
-            scales = (self._clip / norms).clamp(max=1)[counted]
-        for total, values in zip(totals, flat_gradients, strict=True):
+        and (0.1, 0) add (0.7, 0.8).
+
+        Args:
+            gradients: Each parameter's per-example gradients. The list is emptied, which frees their memory.
+            count: The number of examples. Later rows only fill the batch.
+        """
+        parts = self._pair_with_totals(gradients, totals)
+        norms = combine_norms([_compute_norms(values) for _, values in parts])
+        self.counts.count(norms[:count])
+        clipping = Clipping(norms, self._clip, count, on_gpu=self._limits.on_gpu)
+        cast_scales = cache(clipping.scales.to)
+        for total, values in parts:
             if isinstance(values, Factors):
-                values.add_to(total, counted, scales)
+                values.add_to(total, clipping)
+                continue
+            scales = cast_scales(total.device, total.dtype)
+            if self._limits.on_gpu:
+                total.view(-1).addmv_(clipping.select(values).T, scales)
+            elif len(scales) == 1 and not self._vectorized:
+                total.view(-1).addcmul_(clipping.select(values)[0], scales)
+            else:  # a simulation's last bits depend on this form
+                total += (scales @ clipping.select(values)).view(total.shape)
+
+    def _pair_with_totals(
+        self, gradients: list[Tensor | Factors], totals: list[Tensor]
+    ) -> list[tuple[Tensor, Tensor | Factors]]:
+        """Returns the gradients as flat rows or as factors, each with the part of ``totals`` that it is added to."""
+        parts: list[tuple[Tensor, Tensor | Factors]] = []
+        for bucket, total in zip(self.buckets, totals, strict=True):
+            own = gradients[: len(bucket.parameters)]
+            del gradients[: len(own)]
+            tensors = [gradient for gradient in own if isinstance(gradient, Tensor)]
+            if len(tensors) == len(own):
+                parts.append((total, bucket.join(tensors)))
             else:
-                rows = values if counted.all() else values[counted.to(values.device)]
-                total += (scales.to(rows) @ rows).view(total.shape)
+                rows = (bucket.join([gradient]) if isinstance(gradient, Tensor) else gradient for gradient in own)
+                parts += zip(bucket.split(total), rows, strict=True)
+        return parts
+
+    def describe_path(self, first: UnitGroup) -> str:
+        """Tries vmap on examples like the ``first``, and says how many are computed at a time."""
+        stack = first.stacks[0]
+        if self._can_vmap(stack):
+            plan = self._get_plan(stack)
+            size = self._choose_chunk_size(plan)
+            if size == 1:
+                return "one example at a time, since the GPU's memory does not suffice for more"
+            if self._vmap_gradients(stack, slice(1), plan, rows=2) is not None:
+                return f"up to {size} examples at a time"
+        return "one example at a time, since vmap cannot run the loss"
 
     def _per_example_gradients(
         self, microbatch: UnitGroup, *, factored: bool
-    ) -> Iterator[tuple[list[int], Sequence[Tensor | Factors]]]:
+    ) -> Iterator[tuple[list[int], list[Tensor | Factors]]]:
         """Yields the indices of a chunk of examples, and for each parameter their gradients as rows or as factors."""
         for stack in microbatch.stacks:
-            plan = self._get_plan(stack) if self._can_vmap(stack, slice(None)) else GhostPlan()
+            is_worth_planning = self._limits.on_gpu or len(stack.indices) > 1
+            plan = self._get_plan(stack) if is_worth_planning and self._can_vmap(stack) else GhostPlan()
             if not factored:
-                plan = GhostPlan((), plan.activations)
-            materialized = sum(parameter.numel() for parameter in set(self.parameters) - plan.weights)
-            limits = (MAX_GRADIENT_VALUES // max(1, materialized), MAX_ACTIVATIONS // max(1, plan.activations))
-            chunk_size = max(1, min(self._max_units, *limits))
+                plan = replace(plan, calls=())
+            chunk_size = self._choose_chunk_size(plan)
             for start in range(0, len(stack.indices), chunk_size):
                 chunk = slice(start, start + chunk_size)
-                if self._can_vmap(stack, chunk) and (gradients := self._vmap_gradients(stack, chunk, plan)) is not None:
+                rows = chunk_size if self._is_filled(plan) else len(stack.indices[chunk])
+                if rows > 1 and self._can_vmap(stack) and (gradients := self._vmap_gradients(stack, chunk, plan, rows)):
                     yield stack.indices[chunk], gradients
                 else:
                     for row in range(len(stack.indices))[chunk]:
-                        yield [stack.indices[row]], self._single_gradient(stack.single(row))
+                        yield [stack.indices[row]], [*self.compute_single(stack.single(row))]
 
-    def _can_vmap(self, stack: ExampleStack, chunk: slice) -> bool:
-        hooked = any(parameter._backward_hooks for parameter in self.parameters)  # vmap would not call them
-        return self.vectorized and stack.stacked and len(stack.indices[chunk]) > 1 and not hooked
+    def _is_filled(self, plan: GhostPlan) -> bool:
+        return self._limits.on_gpu and (plan.has_half_precision or self._uses_tf32)
+
+    def _choose_chunk_size(self, plan: GhostPlan) -> int:
+        limits = self._limits
+        factored = sum(weight.numel() for weight in plan.weights)
+        materialized = sum(bucket.size for bucket in self.buckets) - factored
+        sizes = (limits.gradient_values // max(1, materialized), limits.activations // max(1, plan.activations))
+        return int(max(1, min(limits.units, *sizes, self._max_filled if self._is_filled(plan) else limits.units)))
+
+    def _can_vmap(self, stack: ExampleStack) -> bool:
+        if not (self._vectorized and stack.stacked) or (self._failed and self._get_failure_key(stack) in self._failed):
+            return False
+        return not any(parameter._backward_hooks for parameter in self.parameters)  # vmap would not call them
+
+    def _get_failure_key(self, stack: ExampleStack) -> object:
+        """On a GPU, a failure of vmap holds only for one shape, so that no example changes how the others round."""
+        return _get_signature(stack) if self._limits.on_gpu else None
 
     def _get_plan(self, stack: ExampleStack) -> GhostPlan:
-        signature = tuple((leaf.shape[1:], leaf.dtype) for leaf in tree_leaves(stack.batches))
+        signature = _get_signature(stack)
         if signature not in self._plans:
             batch = tree_map(torch.clone, stack.single(0))
             frozen = [*self._module.parameters()]
             try:
                 with torch.random.fork_rng([]):  # the trial must not shift the random numbers of dropout
                     plan = plan_ghost_clipping(lambda: _require_scalar(self._with_loss(batch)), self.parameters, frozen)
-            except Exception:
+            except Exception as error:
+                reraise_gpu_failure(error)
                 # This plan allows one example at a time. An error in the user's loss is raised again there.
-                plan = GhostPlan((), MAX_ACTIVATIONS)
+                plan = GhostPlan((), self._limits.activations)
             self._plans[signature] = plan
         return self._plans[signature]
 
-    def _vmap_gradients(self, stack: ExampleStack, chunk: slice, plan: GhostPlan) -> list[Tensor | Factors] | None:
-        """Returns each parameter's per-example gradients, or None if vmap cannot compute them."""
+    def _vmap_gradients(
+        self, stack: ExampleStack, chunk: slice, plan: GhostPlan, rows: int
+    ) -> list[Tensor | Factors] | None:
+        """Returns each parameter's per-example gradients in so many ``rows``, or None if vmap cannot compute them."""
         factored = plan.weights
 
         def loss(weights: dict[str, Tensor], output_zeros: list[Tensor], batch: Any) -> tuple[Tensor, list[Tensor]]:
@@ -176,7 +236,7 @@ class ClippedGradients:
         weights = {name: p.detach() for name, p in self._named_parameters.items() if p not in factored}
         output_zeros = [call.output for call in plan.calls]
         # A copy, since the loss may change its batch in place before vmap fails.
-        batches = tree_map(lambda tensor: tensor[chunk].clone(), stack.batches)
+        batches = tree_map(lambda tensor: _fill(tensor[chunk], rows), stack.batches)
         # The derivative by `weights` gives ordinary gradients. That by `output_zeros` gives the gradients at the
         # outputs of the factored layers.
         differentiated = torch.func.grad_and_value(loss, argnums=(0, 1), has_aux=True)
@@ -198,13 +258,16 @@ class ClippedGradients:
             reason = "it holds on to a parameter, whose gradient vmap would miss"
         except Unsupported:
             raise
-        except Exception as error:  # an error in the user's loss is raised again by `_single_gradient`
+        except Exception as error:  # an error in the user's loss is raised again by `compute_single`
+            reraise_gpu_failure(error)
             reason = type(error).__name__
-        log.info("the loss is computed one example at a time, since vmap cannot run it (%s)", reason)
-        self.vectorized = False
+        if not self._failed:
+            log.info("the loss is computed one example at a time, since vmap cannot run it (%s)", reason)
+        self._failed.add(self._get_failure_key(stack))
         return None
 
-    def _single_gradient(self, batch: Any) -> list[Tensor]:
+    def compute_single(self, batch: Any) -> list[Tensor]:
+        """Returns one example's gradient of each parameter, as one row."""
         loss = _require_scalar(self._loss(self._module, batch))
         if any(parameter._post_accumulate_grad_hooks for parameter in self.parameters):  # it could take a step
             raise refusal(refusals.HOOK_ON_EXAMPLE)
@@ -238,6 +301,21 @@ class _WithLoss(nn.Module):  # type: ignore[misc]
 
     def forward(self, batch: Any) -> Any:
         return self._loss(batch)
+
+
+def _get_signature(stack: ExampleStack) -> object:
+    return tuple((leaf.shape[1:], leaf.dtype) for leaf in tree_leaves(stack.batches))
+
+
+def _fill(examples: Tensor, rows: int) -> Tensor:
+    """Returns a copy with so many rows. The added ones repeat the first example, which the loss surely accepts."""
+    if len(examples) == rows:
+        return examples.clone()
+    return torch.cat([examples, examples[:1].expand(rows - len(examples), *examples.shape[1:])])
+
+
+def _compute_norms(gradients: Tensor | Factors) -> Tensor:
+    return gradients.norms() if isinstance(gradients, Factors) else torch.linalg.vector_norm(gradients, dim=1)
 
 
 def _require_scalar(loss: Any) -> Tensor:

@@ -5,7 +5,7 @@ So the loss is called on a few rows together and on each of them alone, and the 
 copy of the module, and gives only remarks: under differential privacy, what a silo sends does not depend on it.
 """
 
-import contextlib
+import logging
 import math
 from collections.abc import Callable, Iterable
 from copy import deepcopy
@@ -18,9 +18,12 @@ from torch import Tensor, nn
 from umbel.common.contracts import failure_codes
 from umbel.frameworks.torch.dp_sgd.batches import indices_of
 from umbel.frameworks.torch.dp_sgd.clipped_gradients import Loss, compute_gradients
-from umbel.frameworks.torch.dp_sgd.repeatable import HALF_DTYPES, MEAN, RepeatableMode
+from umbel.frameworks.torch.dp_sgd.repeatable import MEAN, RepeatableMode
+from umbel.frameworks.torch.precision import HALF_DTYPES
 from umbel.sdk.context import Context, seed_call
 from umbel.sdk.reported_metrics import Remark
+
+log = logging.getLogger("umbel.client")
 
 BATCHES = 6  # at most; the first one in which any row has a gradient decides
 ROWS = 4
@@ -44,7 +47,7 @@ def compare_batch_and_example_losses(module: nn.Module, loss: Loss, loader: Any,
     def reseed() -> None:
         seed_call(ctx)
 
-    with contextlib.suppress(Exception), torch.enable_grad():  # a failure here could depend on the data
+    try:
         trial = _Trial(module, loss, loader.collate_fn, mode, reseed)
         indices = indices_of(loader)
         size = min(ROWS, loader.batch_sampler.batch_size)
@@ -53,6 +56,8 @@ def compare_batch_and_example_losses(module: nn.Module, loss: Loss, loader: Any,
             remarks += trial.compare([loader.dataset[indices[row]] for row in rows[start : start + size].tolist()])
             if trial.has_seen_gradient:
                 break
+    except Exception as error:  # a failure here could depend on the data, so only the silo's log has it
+        log.info("the loss of a batch was not compared with that of its examples (%s)", type(error).__name__)
     reseed()
     if mode.weights_cancel:
         return [WEIGHTS_CANCEL]
@@ -120,7 +125,7 @@ class _Trial:
     def _compute_gradients(self, items: list[Any]) -> list[Tensor]:
         self._reseed()
         batch = self._collate(items)
-        with self._mode:
+        with self._mode, torch.enable_grad():
             return compute_gradients(self._loss(self._module, batch).sum(), self._parameters)
 
 

@@ -17,6 +17,9 @@ from torch import Tensor
 from torch.nn import functional
 from torch.overrides import TorchFunctionMode
 
+from umbel.frameworks.torch.dp_sgd.clipping import Clipping
+from umbel.frameworks.torch.precision import HALF_DTYPES
+
 # Products that cancel each other leave rounding errors, which the clip has to cover too. So the squared norm is
 # increased by this share of what it would be if nothing cancelled.
 ROUNDING_MARGIN = 2.0**-20
@@ -90,10 +93,12 @@ class GhostPlan:
     Attributes:
         calls: The layer calls whose weights get factors.
         activations: Roughly how many values one example keeps between the forward and the backward pass.
+        has_half_precision: Whether any of those values has 16 bits.
     """
 
     calls: Sequence[LayerCall] = ()
     activations: int = 0
+    has_half_precision: bool = False
 
     @property
     def weights(self) -> set[Tensor]:
@@ -105,8 +110,10 @@ def plan_ghost_clipping(loss: Callable[[], Tensor], parameters: list[Tensor], fr
     which factors are cheaper than gradients."""
     weight_addresses = {tensor.data_ptr() for tensor in (*parameters, *frozen)}
     activation_sizes = dict[int, int]()  # by address, since autograd may save a tensor several times
+    dtypes = set[torch.dtype]()
 
     def record_size(tensor: Tensor) -> Tensor:
+        dtypes.add(tensor.dtype)
         if tensor.data_ptr() not in weight_addresses:
             activation_sizes[tensor.data_ptr()] = tensor.numel()
         return tensor.detach()
@@ -121,6 +128,7 @@ def plan_ghost_clipping(loss: Callable[[], Tensor], parameters: list[Tensor], fr
         by_weight.setdefault(call.weight, []).append(call)
     # The recorded calls have detached their weights. One that still gets a gradient has a use that factors would miss.
     other_gradients = torch.autograd.grad(value, list(by_weight), allow_unused=True) if by_weight else ()
+    dtypes.update(call.output.dtype for call in recorder.calls)
     activations = sum(activation_sizes.values())
     factored = set[Tensor]()
     for (weight, calls), other_gradient in zip(by_weight.items(), other_gradients, strict=True):
@@ -132,7 +140,8 @@ def plan_ghost_clipping(loss: Callable[[], Tensor], parameters: list[Tensor], fr
             factored.add(weight)
             factor_width = weight.shape[1] if calls[0].is_embedding else sum(weight.shape)
             activations += positions * (positions + factor_width)
-    return GhostPlan([call for call in recorder.calls if call.weight in factored], activations)
+    calls = [call for call in recorder.calls if call.weight in factored]
+    return GhostPlan(calls, activations, has_half_precision=not dtypes.isdisjoint(HALF_DTYPES))
 
 
 @dataclass(frozen=True)
@@ -181,11 +190,10 @@ class Factors:
         squares = products.sum((1, 2)).clamp(min=0) + ROUNDING_MARGIN * norm_without_cancelling.square()
         return squares.masked_fill(squares > torch.finfo(self.output_gradients.dtype).max, torch.inf).sqrt()
 
-    def add_to(self, total: Tensor, counted: Tensor, scales: Tensor) -> None:
-        """Adds the gradients of the ``counted`` examples, each multiplied by one of the ``scales``."""
-        rows = slice(None) if counted.all() else counted.to(total.device)  # a mask would copy them
-        inputs = self.inputs[rows]
-        scaled = self.output_gradients[rows] * scales.to(total)[:, None, None]
+    def add_to(self, total: Tensor, clipping: Clipping) -> None:
+        """Adds the clipped gradients."""
+        inputs = clipping.select(self.inputs)
+        scaled = clipping.select(self.output_gradients) * clipping.scales.to(total)[:, None, None]
         if self.inputs.dim() == 2:  # an embedding
             total.index_add_(0, inputs.flatten(), scaled.flatten(0, 1))
         else:

@@ -1,7 +1,7 @@
 """Counts the gradients of a round that teach the model nothing. The counts have no noise, and stay in the silo."""
 
 import logging
-from dataclasses import dataclass
+import math
 
 from torch import Tensor
 
@@ -18,23 +18,35 @@ ALL_ZERO = Remark(
 )
 
 
-@dataclass(slots=True)
 class GradientCounts:
-    """The numbers of gradients in a round. An example counts once for each batch that it is in."""
+    """The numbers of gradients in a round. An example counts once for each batch that it is in.
 
-    total: int = 0
-    not_finite: int = 0
-    zero: int = 0
+    The counts stay on the device of the norms until they are reported.
+    """
+
+    def __init__(self) -> None:
+        self.total = 0
+        self._finite: Tensor | int = 0
+        self._zero: Tensor | int = 0
+
+    @property
+    def not_finite(self) -> int:
+        return self.total - int(self._finite)
 
     def count(self, norms: Tensor) -> None:
         self.total += len(norms)
-        self.not_finite += int((~norms.isfinite()).sum())
-        self.zero += int((norms == 0).sum())
+        self._finite = _add(self._finite, (norms < math.inf).sum())
+        self._zero = _add(self._zero, (norms == 0).sum())
 
     def report(self, round_: int) -> tuple[Remark, ...]:
         """Logs how many gradients were dropped, since a remark is shown only once. Returns the remarks."""
         if not self.not_finite:
-            return (ALL_ZERO,) if self.zero == self.total > 0 else ()
+            return (ALL_ZERO,) if int(self._zero) == self.total > 0 else ()
         text = f"{self.not_finite} of {self.total} gradients were not finite, and counted as zero"
         log.info("round %d: %s", round_, text)
         return (Remark("gradients not finite", text, failure_codes.EXAMPLES_NOT_FINITE, of_data=True),)
+
+
+def _add(count: Tensor | int, more: Tensor) -> Tensor:
+    """A script's own loop may move its module between steps."""
+    return more + (count.to(more.device) if isinstance(count, Tensor) else count)

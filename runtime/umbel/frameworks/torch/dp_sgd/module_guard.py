@@ -1,7 +1,7 @@
 """Refuses the usual ways in which data reaches the model without passing through the noised gradient."""
 
 import contextlib
-from collections.abc import Iterator, Set
+from collections.abc import Iterator, Mapping, Set
 from functools import partial
 from typing import Any
 from unittest.mock import patch
@@ -14,6 +14,7 @@ from torch.optim.optimizer import register_optimizer_step_post_hook, register_op
 
 from umbel.frameworks.common import dp_sgd_refusals as refusals
 from umbel.frameworks.common.dp_sgd_refusals import refusal
+from umbel.frameworks.torch import device_memory
 
 
 class ModuleGuard:
@@ -55,6 +56,8 @@ class ModuleGuard:
         """
         self._check_frozen(p for p in self._frozen if p.requires_grad)
         current = dict((*self._module.named_parameters(), *self._module.named_buffers()))
+        if _are_equal_on_gpu(current, self._expected):
+            return
         for name, expected in self._expected.items():
             if name not in current or not _are_equal(current[name].detach(), expected):
                 raise refusal(refusals.CHANGED, repr(name))
@@ -78,6 +81,20 @@ class ModuleGuard:
 
 def _parameters_of(optimizer: torch.optim.Optimizer) -> list[Tensor]:
     return [parameter for group in optimizer.param_groups for parameter in group["params"]]
+
+
+def _are_equal_on_gpu(current: Mapping[str, Tensor], expected: Mapping[str, Tensor]) -> bool:
+    """Compares all tensors with one wait. False means only that they have to be compared one by one."""
+    devices = {tensor.device for tensor in expected.values()}
+    if len(devices) != 1 or device_memory.total(devices.pop()) is None:
+        return False
+    differences = []
+    for name, before in expected.items():
+        now = current.get(name)
+        if now is None or now.layout != torch.strided or (now.shape, now.device) != (before.shape, before.device):
+            return False
+        differences.append((now != before).any())
+    return not torch.stack(differences).any()
 
 
 def _are_equal(current: Tensor, expected: Tensor) -> bool:

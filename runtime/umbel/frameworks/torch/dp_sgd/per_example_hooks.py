@@ -23,14 +23,17 @@ from torch.nn.utils.rnn import PackedSequence
 
 from umbel.frameworks.common import dp_sgd_refusals as refusals
 from umbel.frameworks.common.dp_sgd_refusals import refusal
+from umbel.frameworks.torch.device_memory import reraise_gpu_failure
 from umbel.frameworks.torch.dp_sgd.batches import DrawnBatch, LoaderProxy
+from umbel.frameworks.torch.dp_sgd.clipping import combine_norms
+from umbel.frameworks.torch.dp_sgd.limits import Limits
 from umbel.sdk.api import Unsupported
 
 SAMPLERS = GradSampleModule.GRAD_SAMPLERS
 # Relative errors of a sum: in float32, and in half precision or a GPU's TF32.
 FLOAT32_TOLERANCE = 1e-4
 LOW_PRECISION_TOLERANCE = 5e-2
-ROWS_AT_ONCE = 32  # about as many gradients as the `Probe` holds anyway
+ROWS_AT_ONCE = 32  # on a CPU; about as many gradients as the `Probe` holds anyway
 
 
 @dataclass
@@ -46,8 +49,8 @@ class RowGradients:
 
     def norms(self) -> Tensor:
         """Returns the norm of each row's gradient over all parameters."""
-        norms = [_row_norms(rows).cpu().double() for rows in self.by_example.values()]
-        return torch.stack(norms).square().sum(0).sqrt() if norms else torch.zeros(len(self.rows)).double()
+        norms = [_row_norms(rows) for rows in self.by_example.values()]
+        return combine_norms(norms) if norms else torch.zeros(len(self.rows), dtype=torch.float64)
 
 
 @dataclass
@@ -55,6 +58,7 @@ class BackwardPass:
     """What the hooks have recorded in one call of `backward`.
 
     Attributes:
+        rows_at_once: The number of rows whose gradients may exist at a time.
         layers: For each call of a layer, a function that returns the per-example gradients of a slice of the rows.
         squared_output_norms: For each call of a layer, each row's squared norm of the gradient at its output.
         batch_gradients: Autograd's own gradient of each parameter, which is not clipped and serves only as a check.
@@ -63,6 +67,7 @@ class BackwardPass:
 
     batch: DrawnBatch
     names: dict[Tensor, str]
+    rows_at_once: int
     layers: list[Callable[[slice], dict[Tensor, Tensor]]] = field(default_factory=list)
     squared_output_norms: list[Tensor] = field(default_factory=list)
     batch_gradients: dict[Tensor, Tensor] = field(default_factory=dict)
@@ -73,8 +78,8 @@ class BackwardPass:
         """Yields the gradients of ``size`` rows at a time. After the last, it raises Unsupported unless they add up to
         autograd's own."""
         sums: dict[Tensor, Tensor] = {}
-        norm_sum = 0.0
-        for row_slice in _slices(self.batch.rows, size or ROWS_AT_ONCE):
+        norm_sum: Tensor | float = 0.0
+        for row_slice in _slices(self.batch.rows, size or self.rows_at_once):
             chunk = RowGradients(range(self.batch.rows)[row_slice])
             for layer_gradients in self.layers:
                 for parameter, rows in layer_gradients(row_slice).items():
@@ -82,12 +87,20 @@ class BackwardPass:
                     earlier = chunk.by_example.get(parameter)
                     chunk.by_example[parameter] = rows if earlier is None else earlier + rows
             for parameter, rows in chunk.by_example.items():
-                sums[parameter] = rows.sum(0, dtype=_at_least_float32(rows)) + sums.get(parameter, 0)
-            norm_sum += float(chunk.norms().sum())
+                total = rows.sum(0, dtype=_at_least_float32(rows))
+                sums[parameter] = total + sums[parameter] if parameter in sums else total
+            norm_sum = chunk.norms().sum() + norm_sum
             yield chunk
-        # A difference means that the loss uses a parameter outside its layer, as an L2 penalty does.
-        for parameter, expected in self.batch_gradients.items():
-            if parameter not in sums or float((sums[parameter] - expected).norm()) > self.tolerance * norm_sum + 1e-12:
+        self._check_sums(sums, self.tolerance * float(norm_sum) + 1e-12)
+
+    def _check_sums(self, sums: dict[Tensor, Tensor], allowed: float) -> None:
+        """A difference means that the loss uses a parameter outside its layer, as an L2 penalty does."""
+        errors = {p: (sums[p] - expected).norm() for p, expected in self.batch_gradients.items() if p in sums}
+        device = next((error.device for error in errors.values()), None)
+        values = torch.stack([error.to(device) for error in errors.values()]).tolist() if errors else []
+        error_of = dict(zip(errors, values, strict=True))
+        for parameter in self.batch_gradients:
+            if parameter not in sums or error_of[parameter] > allowed:
                 raise refusal(refusals.OUTSIDE_LAYER, self.names[parameter])
 
 
@@ -108,6 +121,7 @@ class PerExampleHooks:
         _check_layers(module)
         self._layers = {layer: _describe_layer(path, layer) for path, layer in _find_trained_layers(module, "")}
         self._names = {p: repr(name) for name, p in module.named_parameters() if p.requires_grad}
+        self._module = module
         self._batches = batches
         self._on_backward = on_backward
         self._exact = exact
@@ -191,8 +205,8 @@ class PerExampleHooks:
         if batch.rows * num_weights > sum(tensor.numel() for tensor in (*activations, gradient)):
             backward.layers.append(compute)
             return
-        chunks = [compute(row_slice) for row_slice in _slices(batch.rows, ROWS_AT_ONCE)]
-        computed = {parameter: torch.cat([chunk[parameter] for chunk in chunks]) for parameter in chunks[0]}
+        chunks = [compute(row_slice) for row_slice in _slices(batch.rows, backward.rows_at_once)]
+        computed = chunks[0] if len(chunks) == 1 else {p: torch.cat([chunk[p] for chunk in chunks]) for p in chunks[0]}
         backward.layers.append(lambda row_slice: {parameter: rows[row_slice] for parameter, rows in computed.items()})
 
     def _withhold_gradient(self, parameter: Tensor, gradient: Tensor) -> Tensor:
@@ -212,7 +226,9 @@ class PerExampleHooks:
         if batch is None or batch.used:
             raise refusal(refusals.OTHER_DATA)
         if self._running is None or self._running.batch is not batch:
-            self._running = BackwardPass(batch, self._names)
+            limits = Limits.of(self._module, batch.rows)  # only now, since `train` may have moved the module
+            rows_at_once = limits.count_full_gradients(self._module) if limits.on_gpu else ROWS_AT_ONCE
+            self._running = BackwardPass(batch, self._names, rows_at_once)
             # Autograd runs this after the last hook, before `backward` returns to the script.
             torch.autograd.Variable._execution_engine.queue_callback(self._finish_pass)
         return self._running
@@ -279,9 +295,10 @@ def _at_least_float32(tensor: Tensor) -> torch.dtype:
 def _refuse_on_failure(layer: str) -> Iterator[None]:
     try:
         yield
-    except Unsupported, torch.cuda.OutOfMemoryError:
+    except Unsupported:
         raise
     except (RuntimeError, TypeError, ValueError) as error:
+        reraise_gpu_failure(error)
         raise refusal(refusals.NO_GRADIENTS, layer) from error
 
 

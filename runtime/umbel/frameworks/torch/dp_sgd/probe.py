@@ -14,11 +14,13 @@ from torch import Tensor, nn
 
 from umbel.frameworks.common import dp_sgd_refusals as refusals
 from umbel.frameworks.common.dp_sgd_refusals import refusal
+from umbel.frameworks.torch.device_memory import reraise_gpu_failure
 from umbel.frameworks.torch.dp_sgd.batches import FixedBatches, LoaderProxy
 from umbel.frameworks.torch.dp_sgd.module_guard import ModuleGuard
 from umbel.frameworks.torch.dp_sgd.per_example_hooks import BackwardPass, PerExampleHooks, RowGradients
 from umbel.frameworks.torch.dp_sgd.random_source import RandomSource
-from umbel.frameworks.torch.dp_sgd.repeatable import HALF_DTYPES, RepeatableMode
+from umbel.frameworks.torch.dp_sgd.repeatable import RepeatableMode
+from umbel.frameworks.torch.precision import HALF_DTYPES
 
 BATCH_SIZE = 7
 SPLIT_AT = 2  # a batch is cut into parts of 2 and 5 examples
@@ -103,6 +105,7 @@ class Probe:
             guard.check()
             return reached.backward
         except (RuntimeError, ValueError, IndexError, AssertionError) as error:
+            reraise_gpu_failure(error)
             raise refusal(refusals.FAILED, f"a batch of {len(items)} ({error})") from error
         raise refusal(refusals.FEWER_STEPS, "none of its")
 
@@ -116,13 +119,13 @@ def _magnitudes(backward: _WholeBatch, is_mean: bool = False) -> Tensor:
     """Returns each example's gradient norm at the parameters plus that at the layers' outputs, or 0 if it is not
     finite. ``is_mean`` undoes the division by the batch size."""
     output_norms = torch.stack([squares.cpu().double() for squares in backward.squared_output_norms]).sum(0).sqrt()
-    return (backward.norms() + output_norms).nan_to_num(0, 0, 0) * (len(backward.rows) if is_mean else 1)
+    return (backward.norms().cpu() + output_norms).nan_to_num(0, 0, 0) * (len(backward.rows) if is_mean else 1)
 
 
 def _same_gradients(before: Sequence[_WholeBatch], after: Sequence[_WholeBatch]) -> bool:
     """Whether both sides have the same gradient vectors, in any order. One that is not finite counts as zero."""
     both = (*before, *after)
-    finite = torch.cat([backward.norms() for backward in both]).isfinite()
+    finite = torch.cat([backward.norms().cpu() for backward in both]).isfinite()
     # The inner products of all gradients are added up in blocks of columns, so no gradient is copied whole.
     gram = torch.zeros(len(finite), len(finite), dtype=torch.float64)
     for parameter in {parameter for backward in both for parameter in backward.by_example}:

@@ -1,7 +1,6 @@
 """Makes the probe's runs of a script comparable: no randomness, and no arithmetic below float32."""
 
 import contextlib
-from collections.abc import Iterator
 from typing import Any
 
 import torch
@@ -10,8 +9,8 @@ from torch.utils._python_dispatch import TorchDispatchMode
 
 from umbel.frameworks.common import dp_sgd_refusals as refusals
 from umbel.frameworks.common.dp_sgd_refusals import refusal
+from umbel.frameworks.torch.precision import HALF_DTYPES, without_tf32
 
-HALF_DTYPES = (torch.float16, torch.bfloat16)
 MEAN = 1  # torch's number for this reduction
 TF32_OPERATORS = ("mm", "mv", "convolution", "convolution_backward", "rnn", "rnn_layer")  # endings of their names
 
@@ -40,7 +39,8 @@ class RepeatableMode(TorchDispatchMode):  # type: ignore[misc]
             self._check(name, arguments)
             if not name.startswith(("nll_loss", "randperm")):
                 return _call_without_randomness(func, name, arguments, lambda: func(*args, **kwargs))
-        with _without_tf32() if name.endswith(TF32_OPERATORS) else contextlib.nullcontext():
+        # Each operator turns TF32 off again, because the script may turn it on at any time.
+        with without_tf32() if name.endswith(TF32_OPERATORS) else contextlib.nullcontext():
             return func(*args, **kwargs)
 
     def _check(self, name: str, arguments: dict[str, Any]) -> None:
@@ -73,24 +73,3 @@ def _upcast(value: Any) -> Any:
     if isinstance(value, torch.dtype):
         return torch.float32 if value in HALF_DTYPES else value
     return [_upcast(part) for part in value] if isinstance(value, list | tuple) else value
-
-
-@contextlib.contextmanager
-def _without_tf32() -> Iterator[None]:
-    """Turns off the shorter formats in which a device may multiply float32 values. It applies to one operator, because
-    the script may turn them on at any time."""
-    backends = torch.backends
-    if hasattr(backends, "fp32_precision"):  # since torch 2.9
-        switches = [getattr(backends.mkldnn, kind) for kind in ("matmul", "conv", "rnn")]
-        switches += [backends.cuda.matmul, *(getattr(backends.cudnn, kind) for kind in ("conv", "rnn"))]
-        setting = "fp32_precision"
-        exact = "ieee"
-    else:
-        switches = [backends.cuda.matmul, backends.cudnn]
-        setting = "allow_tf32"
-        exact = False  # type: ignore[assignment]
-    with contextlib.ExitStack() as stack:
-        for switch in switches:
-            stack.callback(setattr, switch, setting, getattr(switch, setting))
-            setattr(switch, setting, exact)
-        yield

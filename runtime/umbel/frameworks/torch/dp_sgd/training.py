@@ -2,7 +2,7 @@
 
 import contextlib
 import math
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
@@ -12,7 +12,10 @@ from torch import Tensor, nn
 
 from umbel.frameworks.common import dp_sgd_refusals as refusals
 from umbel.frameworks.common.dp_sgd_refusals import refusal
+from umbel.frameworks.torch import device_memory
 from umbel.frameworks.torch.dp_sgd.batches import PoissonBatches
+from umbel.frameworks.torch.dp_sgd.buckets import Bucket, make_buckets, split_all
+from umbel.frameworks.torch.dp_sgd.clipping import Clipping
 from umbel.frameworks.torch.dp_sgd.gradient_counts import GradientCounts
 from umbel.frameworks.torch.dp_sgd.module_guard import ModuleGuard
 from umbel.frameworks.torch.dp_sgd.per_example_hooks import BackwardPass, PerExampleHooks
@@ -61,8 +64,8 @@ class RoundNoise:
             f"noise multiplier {self._multiplier:.3g}, clip {self._dp_sgd.clip:g}"
         )
 
-    def draw_for_step(self, parameters: list[Tensor]) -> list[Tensor]:
-        """Returns the noise of the next step for each parameter, in at least float32. Raises Unsupported.
+    def draw_for_step(self, parameters: Sequence[Tensor | Bucket]) -> list[Tensor]:
+        """Returns the noise of the next step for each parameter or bucket, in at least float32. Raises Unsupported.
 
         Every trained parameter gets noise, since the data may decide which ones a batch uses.
         """
@@ -71,7 +74,7 @@ class RoundNoise:
         self._done += 1
         return [self._draw_like(parameter) for parameter in parameters]
 
-    def _draw_like(self, parameter: Tensor) -> Tensor:
+    def _draw_like(self, parameter: Tensor | Bucket) -> Tensor:
         dtype = torch.promote_types(parameter.dtype, torch.float32)
         return self._random_source.normal(parameter.shape, self._deviation, dtype, parameter.device)
 
@@ -129,28 +132,31 @@ class PrivateTraining:
     def _add_gradient(self, backward: BackwardPass) -> None:
         """Adds the sum of the clipped per-example gradients and the noise to ``.grad``, at the end of `backward`."""
         trained = [parameter for parameter in self._parameters if parameter.requires_grad]
-        totals = [torch.zeros_like(p, dtype=torch.promote_types(p.dtype, torch.float32)) for p in trained]
+        on_gpu = any(map(device_memory.total, {parameter.device for parameter in trained}))
+        buckets = make_buckets(trained, joins=on_gpu)
+        flat_totals = [torch.zeros(bucket.shape, dtype=bucket.dtype, device=bucket.device) for bucket in buckets]
+        totals = dict(zip(trained, split_all(buckets, flat_totals), strict=True))
         # A mean has divided each gradient by the batch size, and the clip applies to the undivided one.
         undo_mean = backward.batch.rows if self._is_mean else 1
         for chunk in backward.iter_chunks():
             norms = chunk.norms() * undo_mean
-            is_sampled = torch.tensor(chunk.rows) < backward.batch.examples  # the other rows are padding
-            self._counts.count(norms[is_sampled])
-            counted = torch.isfinite(norms) & is_sampled
-            scales = (undo_mean * (self._clip / norms).clamp(max=1))[counted]
-            for parameter, total in zip(trained, totals, strict=True):
-                gradients = chunk.by_example.get(parameter)
-                if gradients is not None:
-                    gradients = gradients if counted.all() else gradients[counted.to(gradients.device)]
-                    total += torch.tensordot(scales.to(total), gradients.to(total.dtype), dims=1)
+            sampled = max(0, backward.batch.examples - chunk.rows.start)  # the other rows are padding
+            self._counts.count(norms[:sampled])
+            clipping = Clipping(norms, self._clip, sampled, on_gpu=on_gpu)
+            scales = undo_mean * clipping.scales
+            for parameter, total in totals.items():
+                if (gradients := chunk.by_example.get(parameter)) is not None:
+                    total += torch.tensordot(scales.to(total), clipping.select(gradients).to(total.dtype), dims=1)
         # Only now is the step counted, since `iter_chunks` may have refused it.
-        for parameter, total, noise in zip(trained, totals, self._noise.draw_for_step(trained), strict=True):
+        for total, noise in zip(flat_totals, self._noise.draw_for_step(buckets), strict=True):
             total += noise
             self._noise.round_to_grid(total)
+            if self._is_mean:  # dividing by the actual size would reveal how many examples were sampled
+                total /= self.batches.expected_size
+        for parameter, total in totals.items():
             if parameter.grad is None:
                 parameter.grad = torch.zeros_like(parameter)
-            # Dividing by the actual size would reveal how many examples were sampled.
-            parameter.grad += total / self.batches.expected_size if self._is_mean else total
+            parameter.grad += total
 
 
 def calibrate_noise(rate: float, steps: int, dp_sgd: DpSgd) -> float:

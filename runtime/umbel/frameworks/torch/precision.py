@@ -1,0 +1,27 @@
+"""Tells whether torch computes with fewer bits than float32 has, and turns that off where a result is checked."""
+
+import contextlib
+from collections.abc import Iterator
+
+import torch
+
+HALF_DTYPES = (torch.float16, torch.bfloat16)
+
+
+def uses_tf32(device: torch.device, *, convolves: bool) -> bool:
+    """Whether the device rounds float32 to the 10 bits of TF32. By default, it does so only for convolutions."""
+    switches = [torch.backends.cuda.matmul, *([torch.backends.cudnn.conv] if convolves else [])]
+    return device.type == "cuda" and any(switch.fp32_precision == "tf32" for switch in switches)
+
+
+@contextlib.contextmanager
+def without_tf32() -> Iterator[None]:
+    """Turns off the shorter formats in which a device may multiply float32 values."""
+    backends = torch.backends
+    switches = [getattr(backends.mkldnn, kind) for kind in ("matmul", "conv", "rnn")]
+    switches += [backends.cuda.matmul, backends.cudnn.conv, backends.cudnn.rnn]
+    with contextlib.ExitStack() as stack:
+        for switch in switches:
+            stack.callback(setattr, switch, "fp32_precision", switch.fp32_precision)
+            switch.fp32_precision = "ieee"
+        yield
