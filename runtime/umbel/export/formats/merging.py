@@ -16,6 +16,7 @@ from transformers.pytorch_utils import Conv1D
 from umbel.export.formats.peft import has_adapter_format
 from umbel.export.formats.transformers import name_widest_dtype
 from umbel.export.messages import ExportError
+from umbel.frameworks.torch.precision import without_tf32
 
 PROBE_ROWS = 16
 TOLERANCE = 1e-4  # how far a merge may change a layer's outputs, relative to their norm
@@ -35,7 +36,8 @@ class _Probe(NamedTuple):
 def merge_adapters(module: torch.nn.Module) -> torch.nn.Module:
     """Returns the module with the active adapters folded into its weights. Raises ExportError."""
     dtype = getattr(torch, name_widest_dtype(weight for weight in module.parameters() if not weight.requires_grad))
-    with torch.no_grad():
+    # Under TF32, which the script may have turned on, rounding alone would exceed the tolerance.
+    with torch.no_grad(), without_tf32():
         probes = [_probe(name, layer, dtype) for name, layer in module.named_modules() if _is_adapted_linear(layer)]
         for part in list(module.modules()):
             if isinstance(part, PreTrainedModel) and getattr(part, "is_quantized", False):
@@ -57,7 +59,8 @@ def _probe(name: str, layer: Any, dtype: torch.dtype) -> _Probe:
     base = layer.get_base_layer()
     width = base.weight.shape[0] if isinstance(base, Conv1D) else base.in_features
     dtype = base.weight.dtype if type(base.weight) is torch.nn.Parameter else dtype
-    inputs = torch.randn(PROBE_ROWS, width, generator=torch.Generator().manual_seed(0)).to(base.weight.device, dtype)
+    generator = torch.Generator("cpu").manual_seed(0)
+    inputs = torch.randn(PROBE_ROWS, width, generator=generator, device="cpu").to(base.weight.device, dtype)
     # On a CPU, bitsandbytes would repack its weight for an input that needs no gradient.
     outputs = layer(inputs.requires_grad_())
     types = (dtype, getattr(base, "compute_dtype", None) or base.weight.dtype)
