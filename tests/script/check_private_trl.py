@@ -5,17 +5,20 @@ By hand: ``PYTHONPATH=.venv/trl .venv/bin/pytest tests/script/check_private_trl.
 
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import numpy as np
 import pytest
 import torch
 from datasets import Dataset
+from gpu_paths import GIB, as_on_gpu
 from peft import LoraConfig
 from tokenizers import Tokenizer, models, pre_tokenizers
 from torch.nn.functional import cross_entropy, logsigmoid
 from transformers import BitsAndBytesConfig, LlamaConfig, LlamaForCausalLM, PreTrainedTokenizerFast, PrinterCallback
 from trl import DPOConfig, DPOTrainer, KTOConfig, KTOTrainer, SFTConfig, SFTTrainer, pack_dataset
 
+from umbel.script.trainers.private_group import Group
 from umbel.sdk.api import WrongResult
 
 from .played_silo import assert_equal
@@ -100,6 +103,22 @@ def test_each_gradient_equals_a_loop_over_single_examples(tmp_path: Path, case: 
     assert len(check.errors) == 6
     assert max(check.errors) < tolerance
     assert set(check.clipped) == {True, False}
+
+
+@pytest.mark.parametrize("case", ["SFT", "reentrant checkpointing", "QLoRA", "DPO"])
+def test_each_gradient_on_a_gpu_equals_a_loop_over_single_examples(tmp_path: Path, case: str) -> None:
+    settings, clip, tolerance = CASES[case]
+    trainer = make(**settings)
+    check = GradientCheck(trainer, dpo_loss if "DPO" in case else sft_loss, clip, size=4)
+    silo = PrivateSilo(tmp_path, clip)
+    spy = mock.patch.object(Group, "compute_gradients", autospec=True, side_effect=Group.compute_gradients)
+    with without_noise(), as_on_gpu(GIB // 8), spy as computed:
+        silo.run(lambda: trainer)
+    assert len(check.errors) == 6
+    assert max(check.errors) < tolerance
+    served = sum(call.args[0].served for call in computed.call_args_list[1:])  # the first is the trial
+    assert served == (0 if case == "DPO" else sum(check.sizes))
+    assert ("one example at a time, since compute_loss" if case == "DPO" else "in groups") in silo.answers[0].noise
 
 
 @pytest.mark.parametrize("case", ["SFT", "QLoRA", "DPO"])

@@ -74,6 +74,13 @@ def has_own_loss(trainer: Any) -> bool:
     return not is_of_trl or trainer.compute_loss_func is not None
 
 
+def has_plain_loss(trainer: Any) -> bool:
+    """Whether `compute_loss` is that of `Trainer` or `SFTTrainer`, which call the model as it is."""
+    owner = _find_owner(trainer, "compute_loss")
+    is_of_library = _find_package(trainer, "compute_loss") in LIBRARIES
+    return owner is not None and is_of_library and owner.__name__ in ("Trainer", "SFTTrainer")
+
+
 def _find_evaluation_faults(trainer: Any, ranks: int) -> Iterator[Finding]:
     args = trainer.args
     yield ranks > 1 or args.world_size > 1, codes.PRIVATE_RANKS, f"{max(ranks, args.world_size)} ranks"
@@ -105,10 +112,12 @@ def _find_batch_faults(trainer: Any) -> Iterator[Finding]:
 
 def _find_package(trainer: Any, method: str) -> str:
     """Returns the package of the class that defines the trainer's method, or "" if it was set on the object."""
-    if method in vars(trainer):
-        return ""
-    owner = next(base for base in type(trainer).__mro__ if method in vars(base))
-    return owner.__module__.partition(".")[0]
+    owner = _find_owner(trainer, method)
+    return owner.__module__.partition(".")[0] if owner else ""
+
+
+def _find_owner(trainer: Any, method: str) -> type | None:
+    return None if method in vars(trainer) else next(base for base in type(trainer).__mro__ if method in vars(base))
 
 
 def _is_stream(dataset: Any) -> bool:

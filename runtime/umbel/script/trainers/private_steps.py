@@ -1,14 +1,18 @@
 """Gives Hugging Face's `Trainer` the noisy gradients of DP-SGD.
 
 The trainer keeps its loop, optimizer and schedule, but its loader has only empty placeholders. In the last part of each
-optimizer step, Umbel draws one Poisson batch, and calls the trainer's `compute_loss` on one example at a time. So no
-example is padded, and the loss cannot mix examples. The private ``_prepare_inputs`` moves each to the device.
+optimizer step, Umbel draws one Poisson batch, and calls the trainer's `compute_loss` on one example at a time. So the
+loss cannot mix examples. The private ``_prepare_inputs`` moves each to the device.
+
+On a GPU, the model's backbone computes many texts at once. `private_plan` decides on that, `private_grouping` sorts the
+texts into groups, `private_group` computes one of them, and `private_backbone` has vmap.
 """
 
 import contextlib
 import math
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
 
@@ -18,7 +22,10 @@ from torch.utils.data import DataLoader
 from umbel.frameworks.torch.dp_sgd.comparison import compare_batch_and_example_losses
 from umbel.frameworks.torch.dp_sgd.declared_training import DeclaredTraining
 from umbel.frameworks.torch.dp_sgd.units import UnitGroup
+from umbel.script.trainers.private_backbone import NotBatchable
 from umbel.script.trainers.private_checks import has_own_loss
+from umbel.script.trainers.private_grouping import Grouping
+from umbel.script.trainers.private_plan import plan_groups
 from umbel.script.trainers.private_run import PrivateRun
 from umbel.script.trainers.run import RunState
 from umbel.sdk.api import WrongResult
@@ -65,13 +72,21 @@ class PrivateSteps:
                     raise WrongResult(remark.code)
 
     def describe(self) -> str:
-        """Returns a line about the noise of the first round. Raises Unsupported."""
+        """Returns a line about the first round's noise, and about how examples are computed. Raises Unsupported."""
         if self._run.reads_sample:
             return ""
         args, state = self._trainer.args, self._trainer.state
         steps = self._run.round_steps or (state.eval_steps if args.eval_strategy == "steps" else 0)
         steps = steps or math.ceil(len(self._placeholders) / args.gradient_accumulation_steps)
-        return str(self._make_training(self._make_context(1), min(steps, state.max_steps)).noise)
+        return f"{self._make_training(self._make_context(1), min(steps, state.max_steps)).noise}; {self._path}"
+
+    @cached_property
+    def _path(self) -> Grouping | str:
+        """The groups in which examples are computed, or why there are none."""
+        try:
+            return plan_groups(self._trainer, min(self._loader.batch_size, len(self._loader.dataset)))
+        except NotBatchable as reason:
+            return f"one example at a time, since {reason}"
 
     def begin_round(self, number: int, planned: int) -> None:
         self._context = self._make_context(number)
@@ -109,16 +124,24 @@ class PrivateSteps:
         return changed(Context(privacy.silo, seed=privacy.seed, round=number), Call(dp_sgd=replace(privacy.dp_sgd)))
 
     def _make_training(self, ctx: Context, steps: int) -> DeclaredTraining:
-        # vmap would not help: texts differ in length, and it cannot run checkpointed or quantized layers.
-        return DeclaredTraining(ctx, self._trainer.model, self._loader, None, (1, steps), self._loss, vectorized=False)
+        trainer, groups = self._trainer, None
+        if isinstance(self._path, Grouping):
+            loss = partial(self._compute_loss, trainer.model)
+            groups = partial(self._path.compute_groups, trainer._prepare_inputs, loss)  # noqa: SLF001
+        # vmap cannot run a trainer's whole loss, which reads values on the host.
+        return DeclaredTraining(
+            ctx, trainer.model, self._loader, None, (1, steps), self._loss, vectorized=False, compute_groups=groups
+        )
 
     def _loss(self, model: Any, example: Any) -> Any:
+        return self._compute_loss(model, self._trainer._prepare_inputs(example))  # noqa: SLF001
+
+    def _compute_loss(self, model: Any, inputs: Any) -> Any:
         """Without ``num_items_in_batch``, the loss is the mean over this example's own tokens."""
         trainer = self._trainer
         items = None
         if trainer.compute_loss_func is not None:  # such a function usually divides by it
-            _, items = trainer.get_batch_samples(iter([example]), 1, trainer.args.device)
-        inputs = trainer._prepare_inputs(example)  # noqa: SLF001
+            _, items = trainer.get_batch_samples(iter([inputs]), 1, trainer.args.device)
         with trainer.compute_loss_context_manager():
             return trainer.compute_loss(model, inputs, num_items_in_batch=items)
 
