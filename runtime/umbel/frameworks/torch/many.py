@@ -1,7 +1,7 @@
 """The adapter for small PyTorch models of which a simulation trains many at once, by ``torch.func.vmap``.
 
 The clients' weights and data are stacked, so that one operation does a step for all of them. The same code trains the
-single client of a real silo.
+single client of a real silo. On a GPU, the weights go there before the first step, and come back after the last.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -16,9 +16,11 @@ from torch.nn import functional
 
 from umbel.frameworks.common.arguments import build, takes_context
 from umbel.frameworks.common.model_builder import ModelBuilder
-from umbel.frameworks.torch.vmap_convolutions import ChannelsLastMode, to_channels_last
+from umbel.frameworks.torch.device_memory import count_saved_bytes
+from umbel.frameworks.torch.many_placement import ON_CPU, Placement, try_device
 from umbel.sdk.api import Client, Evaluation, Unsupported, Update
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, call_of
+from umbel.sdk.device import device
 from umbel.sdk.many import Cohort, Evaluations, Updates
 from umbel.sdk.proximal import Proximal
 from umbel.sdk.seeding import seed_globals, sequence
@@ -30,6 +32,7 @@ Tensors = dict[str, torch.Tensor]
 # The positions of the two splits in what ``examples`` returns.
 TRAINING = 0
 HELD_OUT = 1
+WEIGHT_COPIES = 5  # in training: the weights, their gradient, a step, and two for a strategy's term
 
 
 def cross_entropy(scores: torch.Tensor, labels: torch.Tensor) -> torch.Tensor:
@@ -41,7 +44,8 @@ def federate_many(
 ) -> Client:
     """Makes a client that trains by stochastic gradient descent. A simulation trains many such clients at once.
 
-    The job's ``config`` may set ``epochs`` (default 1), ``batchSize`` (32) and ``learningRate`` (0.1).
+    The job's ``config`` may set ``epochs`` (default 1), ``batchSize`` (32) and ``learningRate`` (0.1). The client
+    computes on ``ctx.device``, or on the CPU if the module or the loss fails there.
 
     Args:
         module: A function that makes the module. Its buffers must not change in training. If it takes ``ctx``, that
@@ -86,6 +90,10 @@ class StackedExamples:
         labels = torch.nn.utils.rnn.pad_sequence([y for _, y in splits], batch_first=True)
         return cls(inputs, labels, np.array([len(y) for _, y in splits]))
 
+    @property
+    def client_bytes(self) -> int:
+        return int(self.inputs[0].nbytes + self.labels[0].nbytes)
+
 
 class TorchMany(Client, ModelBuilder):
     """The client that `umbel.torch.federate_many` makes."""
@@ -98,6 +106,7 @@ class TorchMany(Client, ModelBuilder):
         self._loss = loss
         self._module: torch.nn.Module | None = None
         self._module_settings: tuple[Any, ...] = ()
+        self._placement: Placement | None = None  # of that module
 
     # ---- one client
 
@@ -108,7 +117,7 @@ class TorchMany(Client, ModelBuilder):
         if names:
             remedy = "use umbel.torch.federate, which trains clients one at a time"
             raise Unsupported(f"the module has the buffer {names[0]!r}, which federate_many cannot train; {remedy}")
-        return {name: values.detach().numpy().copy() for name, values in module.named_parameters()}
+        return {name: values.detach().cpu().numpy().copy() for name, values in module.named_parameters()}
 
     def build_model(self, ctx: Context) -> torch.nn.Module:
         return self._build_module(ctx)
@@ -169,24 +178,34 @@ class TorchMany(Client, ModelBuilder):
 
         ``steps`` yields a batch of `_shuffle_into_batches`, and 1 for each client that takes part in the step.
         """
+        rows = int(ctx.config.get("batchSize", 32))
+        placement, parts = self._place(parameters, data, ctx, weight_copies=WEIGHT_COPIES, rows=rows)
+        if _is_watched(ctx):
+            placement, parts = ON_CPU, [slice(None)]
         module = self._shared_module(ctx).train()
-        frozen = {name for name, values in module.named_parameters() if not values.requires_grad}
+        trained = [name for name, values in module.named_parameters() if values.requires_grad]  # grad ignores the flag
         compute_gradients = vmap(grad(partial(self._mean_loss, module)), randomness="different")
-        weights = {name: torch.from_numpy(values) for name, values in parameters.items()}
         learning_rate = float(ctx.config.get("learningRate", 0.1))
-        clients = torch.arange(len(data.counts))[:, None]
-        for (rows, mask), active in steps:
-            step_sizes = learning_rate * active
-            inputs = to_channels_last(data.inputs[clients, rows])
-            with ChannelsLastMode():
-                gradients = compute_gradients(weights, inputs, data.labels[clients, rows], mask)
-            for name, values in weights.items():
-                if name in frozen:  # torch.func.grad ignores requires_grad
-                    continue
-                gradient = gradients[name]
-                if proximal.active:
-                    gradient = gradient + torch.as_tensor(proximal.gradient(name, parameters[name]))
-                values -= torch.from_numpy(step_sizes).reshape(-1, *[1] * (values.ndim - 1)) * gradient
+        repeatable_steps = steps if len(parts) == 1 else [*steps]
+        send = partial(torch.Tensor.to, device=placement.device)
+        for part in parts:
+            on_host = {name: torch.from_numpy(values[part]) for name, values in parameters.items()}
+            weights = {name: send(values) for name, values in on_host.items()}
+            inputs, labels = send(data.inputs[part]), send(data.labels[part])
+            compute_term = _prepare_term(proximal, parameters, {name: weights[name] for name in trained}, part)
+            clients = torch.arange(len(inputs), device=placement.device)[:, None]
+            for (indices, mask), active in repeatable_steps:
+                step_sizes = send(torch.from_numpy(learning_rate * active[part]))
+                chosen = (clients, send(indices[part]))
+                batch = (placement.arrange(inputs[chosen]), labels[chosen], send(mask[part]))
+                with placement.computing():
+                    gradients = compute_gradients(weights, *batch)
+                for name in trained:
+                    gradient = gradients[name] + compute_term(name) if proximal.active else gradients[name]
+                    weights[name] -= step_sizes.reshape(-1, *[1] * (gradient.ndim - 1)) * gradient
+            for name in trained:
+                if weights[name] is not on_host[name]:
+                    on_host[name].copy_(weights[name])
 
     def _mean_loss(
         self,
@@ -202,18 +221,66 @@ class TorchMany(Client, ModelBuilder):
 
     def _measure(self, parameters: Mapping[str, Any], splits: Sequence[Part], ctx: Context | Cohort) -> Evaluations:
         data = StackedExamples.of(splits)
-        weights = {name: torch.from_numpy(values) for name, values in parameters.items()}
+        placement, parts = self._place(parameters, data, ctx, weight_copies=1, rows=data.inputs.shape[1])
         module = self._shared_module(ctx).eval()
-        with torch.no_grad(), ChannelsLastMode():
-            inputs = to_channels_last(data.inputs)
-            scores = vmap(lambda client_weights, x: functional_call(module, client_weights, (x,)))(weights, inputs)
-            losses = vmap(self._loss)(scores, data.labels)
-        mask = np.arange(losses.shape[1]) < data.counts[:, np.newaxis]
-        metrics = {"loss": _masked_means(losses, mask)}
-        is_classifier = not data.labels.is_floating_point() and scores.ndim == losses.ndim + 1
-        if is_classifier:
-            metrics["accuracy"] = _masked_means(scores.argmax(dim=-1) == data.labels, mask)
-        return Evaluations(data.counts, metrics)
+        send = partial(torch.Tensor.to, device=placement.device)
+        by_part = []
+        for part in parts:
+            weights = {name: send(torch.from_numpy(values[part])) for name, values in parameters.items()}
+            by_part.append(self._score(module, weights, (send(data.inputs[part]), send(data.labels[part])), placement))
+        by_example = {name: torch.cat([scored[name] for scored in by_part]).cpu() for name in by_part[0]}
+        mask = np.arange(by_example["loss"].shape[1]) < data.counts[:, np.newaxis]
+        return Evaluations(data.counts, {name: _masked_means(values, mask) for name, values in by_example.items()})
+
+    def _score(self, module: torch.nn.Module, weights: Tensors, examples: Part, placement: Placement) -> Tensors:
+        """Returns each metric for each client and example."""
+        inputs, labels = examples
+        with torch.no_grad(), placement.computing():
+            scores = vmap(lambda own, x: functional_call(module, own, (x,)))(weights, placement.arrange(inputs))
+            losses = vmap(self._loss)(scores, labels)
+        is_classifier = not labels.is_floating_point() and scores.ndim == losses.ndim + 1
+        return {"loss": losses} | ({"accuracy": scores.argmax(dim=-1) == labels} if is_classifier else {})
+
+    def _place(
+        self,
+        parameters: Mapping[str, Any],
+        data: StackedExamples,
+        ctx: Context | Cohort,
+        *,
+        weight_copies: int,
+        rows: int,
+    ) -> tuple[Placement, list[slice]]:
+        """Returns where to compute, and which clients at a time. A client that is too large for the GPU gets the CPU.
+
+        Args:
+            rows: How many of a client's examples are computed at a time.
+        """
+        module = self._shared_module(ctx)
+        if not data.inputs.shape[1]:
+            return ON_CPU, [slice(None)]
+        if self._placement is None:
+            name = ctx.device if isinstance(ctx, Context) else device(local_rank=0)
+            self._placement = try_device(torch.device(name), partial(self._run_trial, module, data))
+        client_bytes = data.client_bytes + weight_copies * sum(values[:1].nbytes for values in parameters.values())
+        parts = self._placement.divide(len(data.counts), client_bytes=client_bytes, rows=rows)
+        return (self._placement, parts) if parts else (ON_CPU, [slice(None)])
+
+    def _run_trial(self, module: torch.nn.Module, data: StackedExamples, placement: Placement) -> int:
+        """Trains and evaluates on copies of one example, and returns the bytes that an example needs in training."""
+        weights = {name: values.detach().to(placement.device) for name, values in module.named_parameters()}
+
+        def make_batch(rows: int) -> list[torch.Tensor]:
+            columns = [column[0, [0] * rows] for column in (data.inputs, data.labels)]
+            return [column.to(placement.device) for column in (*columns, torch.ones(rows))]
+
+        stacked = {name: values[None] for name, values in weights.items()}
+        inputs, labels, mask = (column[None] for column in make_batch(2))
+        self._score(module.eval(), stacked, (inputs, labels), placement)
+        compute_loss = partial(self._mean_loss, module.train())
+        vmap(grad(compute_loss), randomness="different")(stacked, inputs, labels, mask)
+        leaves = {name: values.requires_grad_() for name, values in weights.items()}
+        two, four = (count_saved_bytes(partial(compute_loss, leaves, *make_batch(rows))) for rows in (2, 4))
+        return (four - two) // 2
 
     def _shared_module(self, ctx: Context | Cohort) -> torch.nn.Module:
         """Returns the module, which is called with the weights of each client. Making it leaves the state of torch's
@@ -223,6 +290,7 @@ class TorchMany(Client, ModelBuilder):
             with torch.random.fork_rng():
                 self._module = self._build_module(ctx)
             self._module_settings = settings
+            self._placement = None
         return self._module
 
     def _build_module(self, ctx: Context | Cohort) -> torch.nn.Module:
@@ -232,6 +300,37 @@ class TorchMany(Client, ModelBuilder):
         """
         module: torch.nn.Module = build(self._factory, Context(config=ctx.config, seed=ctx.seed, data=ctx.data))
         return module
+
+
+def _is_watched(ctx: Context | Cohort) -> bool:
+    """Whether the strategy reads or writes the weights on the host after each step, as APFL does."""
+    watch = call_of(ctx).counter.after_step if isinstance(ctx, Context) else ctx._after_step  # noqa: SLF001
+    return watch is not None
+
+
+def _prepare_term(
+    proximal: Proximal, parameters: Mapping[str, Any], weights: Tensors, part: slice
+) -> Callable[[str], torch.Tensor]:
+    """Returns a function that computes the strategy's addition to a gradient, for the current ``weights``.
+
+    On a GPU, the host computes only the term at the first weights w₀. Later terms differ from it by μ·(w − w₀).
+    """
+
+    def compute_on_host(name: str) -> torch.Tensor:
+        term = torch.as_tensor(proximal.gradient(name, parameters[name]))
+        return term.expand(parameters[name].shape)[part]
+
+    if not proximal.active or all(values.is_cpu for values in weights.values()):
+        return compute_on_host
+    first_terms = {name: compute_on_host(name) for name in weights}
+    first_terms = {name: term.to(weights[name].device) for name, term in first_terms.items() if term.any()}
+    # A NaN shows whether the term depends on a tensor's value. It does not for one that the anchor lacks.
+    starts = {name: w.clone() for name, w in weights.items() if np.isnan(proximal.gradient(name, np.nan)).any()}
+
+    def compute_on_gpu(name: str) -> torch.Tensor:
+        return first_terms.get(name, 0.0) + (proximal.mu * (weights[name] - starts[name]) if name in starts else 0.0)
+
+    return compute_on_gpu
 
 
 def _as_cohort_of_one(parameters: Mapping[str, Any]) -> dict[str, Any]:

@@ -3,13 +3,21 @@
 import copy
 import os
 import sys
+from unittest import mock
 
 import numpy as np
 import pytest
 import torch
 
 import umbel
+from umbel.common.contracts import failure_codes
+from umbel.frameworks.torch import many
+from umbel.privacy.dp_sgd import DpSgd
+from umbel.privacy.rdp_accountant import Allowance
+from umbel.sdk.call import Call
+from umbel.sdk.context import changed
 from umbel.sdk.gradient_additions import GradientAdditions
+from umbel.sdk.many import Cohort
 
 from ..framework_scripts import HuggingFace, Lightning, unfreezing
 from ..silo import Silo
@@ -107,6 +115,52 @@ def check_the_metrics_of_virtual_clients_stay_with_the_module():
         silo.app = copy.deepcopy(app)
         app.share_with(silo.app)
         assert silo.evaluate() == {"loss": 2}
+
+
+def check_a_cohort_crosses_to_the_device_once():
+    """FedProx and three epochs would multiply the bytes if any step used the host."""
+
+    def examples(name):
+        x = torch.randn(4, 64, generator=torch.Generator().manual_seed(ord(name)))
+        return 2 * [(x, (x[:, 0] > 0).long())]
+
+    def train(device, loss=many.cross_entropy):
+        app = umbel.torch.federate_many(lambda: torch.nn.Linear(64, 512), examples, loss)
+        cohort = Cohort("abc", "abc", {"epochs": 3}, 0, 1, "FedProx", {"mu": 0.5}, np.ones(3))
+        weights = {name: np.stack([values] * 3) for name, values in app.initial(umbel.Context()).items()}
+        no_generator = mock.patch.multiple(
+            torch.second, create=True, get_rng_state=mock.DEFAULT, set_rng_state=mock.DEFAULT
+        )
+        with mock.patch.object(many, "device", return_value=device), no_generator:
+            app.evaluate_many(weights, cohort)  # with the trial of the device
+            before = torch.ops.second_device.uploaded_bytes()
+            app.fit_many(weights, cohort)
+        return weights["weight"], (torch.ops.second_device.uploaded_bytes() - before) / weights["weight"].nbytes
+
+    expected, _ = train("cpu")
+    found, copies = train(DEVICE)
+    np.testing.assert_allclose(found, expected, atol=1e-6)
+    assert 1 <= copies < 1.1, copies
+    on_cpu = torch.ones(32)
+    found, copies = train(DEVICE, lambda scores, labels: many.cross_entropy(scores, labels) * on_cpu[: len(labels)])
+    np.testing.assert_array_equal(found, expected)
+    assert copies == 0
+
+
+def check_a_declared_loss_may_move_its_module_in_the_optimizer():
+    def loss(module, batch):
+        x, y = (column.to(DEVICE) for column in batch)
+        return torch.nn.functional.cross_entropy(module(x), y, weight=torch.tensor([1.0, 9.0]).to(DEVICE))
+
+    app = umbel.torch.federate_loss(
+        lambda: torch.nn.Linear(3, 2),
+        lambda module, ctx: torch.optim.SGD(module.to(DEVICE).parameters(), 0.1 / ctx.round),
+        loss,
+        lambda *_: {},
+        lambda: (torch.utils.data.DataLoader([(torch.randn(3), n % 2) for n in range(8)], 4), None),
+    )
+    line = app.check_dp_sgd(changed(umbel.Context(silo="a"), Call(dp_sgd=DpSgd(1.0, [Allowance.of(1, 1e-5)]))))
+    assert failure_codes.CLASS_WEIGHTS_CANCEL.message in line, line
 
 
 def check_lightning():
