@@ -240,7 +240,7 @@ lint-elsewhere: .venv/.test  ## mypy targeting the newest Python and macOS; need
 
 BENCHMARKS = rounds.py 'rounds.py --http --only 4x100' 'lines.py --int8' 'devices.py --restart' virtual.py weeks.py \
 	queues.py overheads.py analytics.py masks.py adapters.py scripts.py second_device.py segmentation.py \
-	pooled_metrics.py 'pooled_metrics.py --detection' dp_sgd.py slow_links.py entrance.py against_peers/versus.py
+	pooled_metrics.py 'pooled_metrics.py --detection' dp_sgd.py launches.py slow_links.py entrance.py against_peers/versus.py
 
 # A benchmark that fails does not stop the later ones. A missed aim on time or memory is no failure.
 bench: .venv/.frameworks  ## measure speed and memory; see docs/reference/performance.md
