@@ -118,5 +118,5 @@ def _check_layout(started: LoopReached, shapes: Mapping[str, tuple[int, ...]]) -
             raise OtherModel(
                 f"{started.place}: {name!r} {here_is} in this silo's model, but {there_is} in the job's; build the "
                 "same model from every dataset and from spec.app.sample, and regenerate any file written by `umbel "
-                "initial`"
+                "initial`, or name a tensor of the silo's own in spec.model.localParameters"
             )

@@ -116,7 +116,8 @@ METRIC_LOGGED_TOO_LATE: Final = _define(
 METRIC_NEVER_REPORTED: Final = _define(
     "MetricNeverReported",
     "the script has ended, and its trainer has never measured one of the metrics in spec.metrics",
-    "add it to the validation's metrics as val_NAME (eval_NAME with Hugging Face), or remove it from spec.metrics",
+    "add it to the validation's metrics as val_NAME (eval_NAME with Hugging Face), pass a test set's to "
+    "`script.report` after the training, or remove it from spec.metrics",
 )
 STOPPED_BY_OWN_METRICS: Final = _define(
     "StoppedByOwnMetrics",
@@ -189,8 +190,8 @@ COLUMN_ORDER_DIFFERS: Final = _define(
 SCALER_DIFFERS: Final = _define(
     "ScalerDiffers",
     "the script fits a scaler to each silo's own rows, so the silos would train on different scales",
-    "set spec.prepare.scaling: true and call script.data().scale, or scale by constants; if each silo is meant to have "
-    "its own scaler, name it in `keep`",
+    "list spec.data.features, set spec.prepare.scaling: true and call script.data().scale, or scale by constants; if "
+    "each silo is meant to have its own scaler, name it in `keep`",
 )
 ENCODER_DIFFERS: Final = _define(
     "EncoderDiffers",
