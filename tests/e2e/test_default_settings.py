@@ -130,15 +130,9 @@ def test_a_scaler_from_a_silos_own_rows_is_refused(hub: HubWithAgents) -> None:
 
 
 @pytest.mark.frameworks
-def test_a_schedule_outside_keep_is_refused(hub: HubWithAgents) -> None:
-    submit(hub, "schedule")
-    assert check_failed(hub, "StateNotKept") <= 1  # the optimizer has to step in two rounds
-
-
-@pytest.mark.frameworks
-def test_a_schedule_in_keep_survives_a_killed_client(hub: HubWithAgents) -> None:
+def test_a_schedule_survives_a_killed_client(hub: HubWithAgents) -> None:
     with datasets.hold(hub.data / "south", "2"):
-        submit(hub, "kept_schedule")
+        submit(hub, "schedule")
         hub.until(lambda: hub.job().get("status", {}).get("round", {}).get("progress") == "2/4", "the third epoch")
         hub.kill_client("south")
     weights = descend([1, 0.5, 0.25, 0.125], momentum=0.9)[-1]

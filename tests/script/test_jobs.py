@@ -114,6 +114,7 @@ WORSENING = ["--rate=-0.01", "--epochs=2", "--best"]
     ("args", "spec", "code"),
     [
         (["--slip=other weights"], {}, "OtherWeightsValidated"),
+        (["--slip=shape"], {}, "ShapeChanged"),
         (["--slip=early report"], {}, "ReportBeforeExchange"),
         (WORSENING, {"compression": {"updates": "Int4"}}, "ClosingRoundUnsupported"),
         (WORSENING, {"compression": {"model": "Int4"}}, "ClosingRoundUnsupported"),
@@ -133,7 +134,6 @@ def test_a_wrong_result_fails_a_simulation_with_its_code(
     [
         (["--slip=no loop"], {}, "spec.app.script: linear.py exited before its first round"),
         (["--colour=red"], {}, r"linear.py called sys.exit\(2\); check spec.app.args \(linear.py, line \d+"),
-        (["--slip=shape"], {}, r"linear.py, line \d+, in <module>: 'w' has changed its shape from \(3,\) to \(5,\)"),
         (["--auc"], {}, r"linear.py, line \d+, in <module>: `report` was passed auc, which the job does not declare"),
         ([], {"strategy": "FedProx"}, "spec.app.script: FedProx needs a torch module"),
         ([], {"settings": {"workers": 2}}, "cannot be simulated with --workers"),

@@ -169,7 +169,7 @@ def test_optimizers_are_named_in_keep_and_train_only_the_model() -> None:
         with pytest.raises(ScriptError, match="list it directly in `keep`"):
             KeptObjects(keep)
     KeptObjects([optimizer, {"best": model.state_dict()}])
-    with pytest.raises(ScriptError, match=r"trains a tensor of shape \(3, 1\) outside the model.*its first layer"):
+    with pytest.raises(ScriptError, match=r"outside the model.*of shape \(3, 1\).*its first layer"):
         weights_of(model).check_optimizers([{}, optimizer])
     model[0].head = head
     weights_of(model).check_optimizers([{}, optimizer])

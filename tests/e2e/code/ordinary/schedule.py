@@ -1,4 +1,4 @@
-"""Has momentum and a schedule, which a restart would reset."""
+"""Has momentum and a schedule, which Umbel keeps without `keep`. A test can hold it back in an epoch."""
 
 import torch
 import ward
@@ -10,7 +10,8 @@ model = torch.nn.ParameterDict({"w": torch.zeros(2, dtype=torch.float64)})
 optimizer = torch.optim.SGD(model.parameters(), lr=1, momentum=0.9)
 schedule = torch.optim.lr_scheduler.StepLR(optimizer, step_size=1, gamma=0.5)
 criterion = torch.nn.BCEWithLogitsLoss()
-for _ in script.rounds(range(4), model, examples=len(y)):
+for epoch in script.rounds(range(4), model, examples=len(y)):
+    ward.wait_if_held(epoch)
     optimizer.zero_grad()
     criterion(x @ model["w"], y).backward()
     optimizer.step()
