@@ -8,13 +8,14 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
-from sklearn import metrics, preprocessing
+from sklearn import metrics, model_selection, preprocessing
 from sklearn.compose import ColumnTransformer
 from sklearn.linear_model import LogisticRegression
 from sklearn.pipeline import make_pipeline
 from sklearn.utils.class_weight import compute_class_weight
 
 from umbel.client.scripts.data_checks import check_data
+from umbel.script.checkpoint import KeptObjects
 from umbel.script.made_objects import SCALERS, MadeObjects
 from umbel.script.messages import ClassFolder, DataUse
 from umbel.sdk.api import WrongResult
@@ -106,7 +107,9 @@ def compare_fits(script: Callable[[Any], Any], own: Any, sample: Any) -> str:
         made = MadeObjects()
         with made.watching():
             keep = script(data)
-        uses.append(made.describe_data_use(keep if isinstance(keep, list) else []))
+        keep = keep if isinstance(keep, list) else []
+        KeptObjects(keep)
+        uses.append(made.describe_data_use(keep))
     return find_code(uses[0], Path("no data"), Path("no sample"), uses[1])
 
 
@@ -125,6 +128,11 @@ def test_a_scaler_has_to_learn_the_same_as_on_the_sample(kind: str) -> None:
 
 def in_columns(rows: Any) -> Any:
     return make_pipeline(ColumnTransformer([("numbers", preprocessing.StandardScaler(), [0, 1])])).fit(rows)
+
+
+def with_classifier() -> Any:
+    identity = preprocessing.FunctionTransformer(lambda rows: rows)
+    return make_pipeline(identity, preprocessing.StandardScaler(), LogisticRegression())
 
 
 def in_batches(rows: Any) -> None:
@@ -148,11 +156,28 @@ def first_of_two(rows: Any) -> None:
         (lambda rows: [preprocessing.StandardScaler().fit(rows)], ""),
         (lambda rows: [in_columns(rows)], ""),
         (lambda rows: {preprocessing.StandardScaler().fit(row[:, None]) for row in rows}, ""),
+        (lambda rows: [{"dose": preprocessing.StandardScaler().fit(rows)}], ""),
+        (lambda rows: [with_classifier().fit(rows, rows[:, 0] > 1)], ""),
+        (lambda rows: model_selection.cross_val_score(with_classifier(), rows, rows[:, 0] > 1, cv=2), ""),
+        (lambda rows: preprocessing.minmax_scale(rows, axis=1), ""),
+        (preprocessing.minmax_scale, "ScalerDiffers"),
     ],
-    ids=["in a pipeline", "in batches", "used twice", "in keep", "in a pipeline in keep", "one for each row"],
+    ids=[
+        "in a pipeline",
+        "in batches",
+        "used twice",
+        "in keep",
+        "in a pipeline in keep",
+        "one for each row",
+        "in a dict in keep",
+        "before a classifier in keep",
+        "in a cross-validation",
+        "each row by itself",
+        "by a function",
+    ],
 )
 def test_scalers_are_found_wherever_they_are_fitted(script: Any, code: str) -> None:
-    assert compare_fits(script, ROWS, ROWS[:20]) == code
+    assert compare_fits(script, ROWS, ROWS[:20] * 1.1) == code
 
 
 @pytest.mark.parametrize(

@@ -21,7 +21,9 @@ pytestmark = [pytest.mark.frameworks, pytest.mark.essential]
 Ending = Callable[[torch.nn.Module, dict[int, torch.nn.Module]], list[Any]]  # returns the modules to evaluate
 
 
-def play(folder: Path, ending: Ending, *, reports: bool = True, **task: Any) -> tuple[LoopSilo, torch.nn.Module]:
+def play(
+    folder: Path, ending: Ending, *, reports: bool = True, exchanges: bool = False, **task: Any
+) -> tuple[LoopSilo, torch.nn.Module]:
     def script(run: LoopRun) -> torch.nn.Module:
         model = torch.nn.Sequential(torch.nn.Linear(1, 1, bias=False))
         torch.nn.init.zeros_(model[0].weight)
@@ -32,6 +34,8 @@ def play(folder: Path, ending: Ending, *, reports: bool = True, **task: Any) -> 
             run.report(10, {"loss": 9.0})
             copies[epoch + 1] = copy.deepcopy(model)
         losses = [module(torch.ones(1, dtype=next(module.parameters()).dtype)) for module in ending(model, copies)]
+        if exchanges:
+            run.exchange({})
         if reports:
             run.report(10, {"loss": 1.0, "test_loss": losses[-1].item()})
         run.end()
@@ -71,8 +75,10 @@ def test_the_only_copy_that_has_run_becomes_the_jobs_model(tmp_path: Path, endin
         lambda model, copies: [model[0], copies[2]],
         lambda model, copies: [copies[1], copies[2]],
         lambda model, copies: [fine_tune(copies[2])],
+        lambda model, copies: [copies[2][0]],
+        lambda model, copies: [torch.compile(copies[2], backend="eager")],
     ],
-    ids=["the module too", "a part of the module", "two copies", "no global model"],
+    ids=["the module too", "a part of the module", "two copies", "no global model", "a part of a copy", "compiled"],
 )
 def test_the_metrics_of_any_other_copy_are_withheld(tmp_path: Path, ending: Ending) -> None:
     silo, _ = play(tmp_path, ending)
@@ -88,14 +94,27 @@ def test_the_metrics_of_any_other_copy_are_withheld(tmp_path: Path, ending: Endi
         lambda model, copies: [copies[4]],
         lambda model, copies: [copies[4].bfloat16()],
         lambda model, copies: [fine_tune(copies[2]), model],
+        lambda model, copies: [copies[4][0]],
+        lambda model, copies: [torch.export.export(model, (torch.ones(1),), strict=True) and model],
     ],
-    ids=["the module", "an equal copy", "in half precision", "beside a teacher"],
+    ids=["the module", "an equal copy", "in half precision", "beside a teacher", "a part of an equal copy", "exported"],
 )
 def test_the_last_model_is_reported_as_usual(tmp_path: Path, ending: Ending) -> None:
     silo, _ = play(tmp_path, ending)
     assert silo.model["0.weight"].item() == 4
     assert not any(remark.startswith("other module") for remark in silo.remarks)
     assert silo.validations[-1].metrics == {"test_loss": 4}
+
+
+def test_a_copy_does_not_replace_the_model_that_the_script_has_loaded(tmp_path: Path) -> None:
+    silo, _ = play(tmp_path, lambda model, copies: [model.load_state_dict(copies[2].state_dict()) and copies[1]])
+    assert silo.model["0.weight"].item() == 2
+    assert "other module test_loss" in silo.remarks
+
+
+def test_an_exchange_after_the_loop_sends_the_evaluated_copy(tmp_path: Path) -> None:
+    silo, _ = play(tmp_path, lambda model, copies: [copies[2]], exchanges=True)
+    assert silo.model["0.weight"].item() == 2
 
 
 def test_a_job_from_before_this_rule_ends_as_it_did(tmp_path: Path) -> None:

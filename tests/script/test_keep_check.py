@@ -2,6 +2,7 @@
 
 import contextlib
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -49,8 +50,8 @@ def scheduled(model: torch.nn.Module) -> Training:
     return [], lambda _: (optimizer.step(), scheduler.step())
 
 
-def gaining_a_group(model: torch.nn.Module) -> Training:
-    optimizer = Adam(model.parameters())
+def gaining_a_group(model: torch.nn.Module, kind: Any = Adam) -> Training:
+    optimizer = kind(model.parameters())
 
     def train_epoch(epoch: int) -> None:
         if epoch == 1:
@@ -85,6 +86,7 @@ def accounted(model: torch.nn.Module) -> Training:
         (made_in_epoch_0(momentum=0), "SGD"),
         (made_in_epoch_0(keeps_optimizer=True), "StepLR"),
         (gaining_a_group, "Adam has gained a group of parameters"),
+        (partial(gaining_a_group, kind=SGD), "SGD has gained a group of parameters"),
         (with_a_lambda, "Halving"),
         (accounted, "RDPAccountant"),
     ],
@@ -117,6 +119,19 @@ def cleared(model: torch.nn.Module) -> Training:
     return [], lambda _: (optimizer.state.clear(), optimizer.step())
 
 
+def with_a_group_from_the_start(model: torch.nn.Module) -> Training:
+    optimizer = SGD(model.parameters(), lr=1.0)
+    return [], lambda _: (
+        len(optimizer.param_groups) > 1 or optimizer.add_param_group({"params": []}),
+        optimizer.step(),
+    )
+
+
+def with_an_optimizer_for_later(model: torch.nn.Module) -> Training:
+    calibrating = Adam([*model.parameters(), torch.nn.Parameter(torch.ones(1))])
+    return [], lambda _: calibrating
+
+
 def told_the_epoch(model: torch.nn.Module) -> Training:
     optimizer = Adam(model.parameters())
     scheduler = lr_scheduler.CosineAnnealingWarmRestarts(optimizer, 2)
@@ -137,7 +152,9 @@ def wrapped(model: torch.nn.Module) -> Training:
     return [Wrapper(), scheduler], lambda _: (optimizer.step(), scheduler.step())
 
 
-@pytest.mark.parametrize("make", [plain, anew, cleared, told_the_epoch, wrapped])
+@pytest.mark.parametrize(
+    "make", [plain, anew, cleared, told_the_epoch, wrapped, with_a_group_from_the_start, with_an_optimizer_for_later]
+)
 def test_a_script_that_a_restart_cannot_change_is_not_refused(tmp_path: Path, make: MakeTraining) -> None:
     step = lr_scheduler.LRScheduler.step
     silo = LoopSilo()

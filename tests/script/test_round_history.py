@@ -1,6 +1,7 @@
 """What a loop remembers of earlier rounds: after a restart, for a forgotten best model, and without growing."""
 
 import math
+import pickle
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -62,6 +63,28 @@ def test_no_other_choice_is_refused(tmp_path: Path, script: Any, settings: dict[
     silo.play_until_end(tmp_path, script)
     assert [update.closing.best_round for update in silo.closings] == [expected]
     assert silo.losses[-1] == abs(expected - 3), "its validation is sent again"
+
+
+def test_a_restarted_script_may_end_with_its_last_model_although_its_loss_has_risen(tmp_path: Path) -> None:
+    def script(run: LoopRun) -> None:
+        model = {"w": np.zeros(1)}
+        for _ in run.rounds(range(4), model, 10, [], 1):
+            model["w"] += 1
+            run.exchange({})
+            run.report(10, {"loss": model["w"].item()})
+        run.exchange({})
+
+    silo = LoopSilo(directions=LOWER, kills=[2])
+    silo.play_until_end(tmp_path, script)
+    assert [update.closing.restored_round for update in silo.closings] == [4]
+
+
+def test_a_checkpoint_of_an_earlier_job_has_the_history_for_a_rollback(tmp_path: Path) -> None:
+    silo = LoopSilo(has_checks=False)
+    silo.play_until_end(tmp_path, choose_best())
+    assert silo.resumed is not None
+    saved = pickle.loads((silo.resumed.folder / "kept").read_bytes())  # noqa: S301
+    assert sorted(saved["model_digests"]) == [1, 2, 3, 4, 5, 6, 7, 8]
 
 
 def test_a_checkpoint_does_not_grow_with_the_rounds(tmp_path: Path) -> None:

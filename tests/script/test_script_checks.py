@@ -67,7 +67,7 @@ def test_a_loss_of_the_silos_own_average_is_refused(tmp_path: Path, how: str) ->
         ("run", OF_MODEL),
         ("simulate", OF_MODEL),
         ("simulate", 'int(model["mean"][0])'),  # NaN raises an exception
-        ("simulate", 'np.mean((model["mean"] > 0) != rows[:, 0])'),  # an error rate is finite
+        ("simulate", 'np.mean((model["mean"] > 0) != (np.random.random(999) > 0.5))'),  # an error rate is finite
     ],
 )
 def test_the_probe_of_a_right_script_leaves_no_trace(tmp_path: Path, how: str, loss: str) -> None:
@@ -123,6 +123,24 @@ def test_a_private_table_must_keep_its_size_at_a_restart(tmp_path: Path) -> None
     body = PRIVATE + '    if epoch == 1:\n        open(sys.argv[1], "a").write("1,0\\n")\n        sys.exit(1)\n'
     run = start(tmp_path, "simulate", body, model={"localParameters": ["own"]}, evaluation={"everyRounds": 0})
     assert (run.outcome, run.reason.partition(":")[0]) == ("Failed", "LocalShapeChanged")
+
+
+def test_a_lost_best_model_is_found_beside_an_accuracy_without_a_direction(tmp_path: Path) -> None:
+    body = """
+import os
+best = (np.inf, None)
+for epoch in script.rounds(range(6), model, examples=1):
+    if epoch == 3 and not os.path.exists(sys.argv[1] + ".killed"):
+        open(sys.argv[1] + ".killed", "w").close()
+        os._exit(1)
+    model["mean"] += 1
+    script.exchange()
+    loss = script.report(10, loss=model["mean"][0], accuracy=1 / model["mean"][0])["loss"]
+    best = min(best, (loss, model["mean"][0]))
+model["mean"][:] = best[1]
+"""
+    run = start(tmp_path, "simulate", body, metrics=[{"name": "accuracy"}])
+    assert (run.outcome, run.code) == ("Failed", "BestModelForgotten")
 
 
 def test_simulated_silos_draw_their_own_numbers_unless_the_job_has_a_seed(tmp_path: Path) -> None:

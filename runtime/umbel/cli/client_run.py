@@ -118,7 +118,7 @@ def run_client(
         click.echo(f"umbel: {error}", err=True)
         return exit_codes.STOPPED
     finally:
-        if scratch != Path(setup.state) and not ScriptCommand.of(setup.client):
+        if scratch != Path(setup.state) and not setup.has_script:
             workdir.warn_of_loss(scratch, Path(setup.state))
 
 

@@ -56,7 +56,7 @@ class JoinedJob:
     metric_rules: MetricRules = field(default_factory=MetricRules)
     starts_from_file: bool = False  # spec.model.initial names a checkpoint
     has_masks: bool = False  # the job has secure aggregation
-    directions: Mapping[str, int] = field(default_factory=dict)  # see `Metric.direction`
+    directions: Mapping[str, int] = field(default_factory=dict)  # see `Metric.evident_direction`
     secret: int = field(default=0, repr=False)  # that of a real silo, if the job has no spec.seed
 
     @cached_property

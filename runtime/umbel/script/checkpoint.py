@@ -27,7 +27,7 @@ from umbel.script.in_place import has_tensors_to_fill, keeping_containers, load_
 from umbel.script.keep_changes import split_keep
 from umbel.script.keep_check import KeepCheck, is_optimizer, is_scheduler
 from umbel.script.made_objects import is_transformer
-from umbel.script.round_history import RoundHistory, find_history
+from umbel.script.round_history import TABLES, RoundHistory, find_history
 from umbel.script.tensor_pickles import TensorUnpickler, TensorWriter
 from umbel.sdk.api import ScriptFailed
 from umbel.sdk.seeding import mix_secret
@@ -169,6 +169,8 @@ class KeptObjects:
             "by_rank": generators,
             "has_secret": bool(client.task.job.secret),
         }
+        if not client.task.job.has_checks:  # for 0.11, to which the silo of such a job may be rolled back
+            saved |= {table: getattr(self._history, table) for table in TABLES}
 
         def save() -> None:
             if client.rank > 0:
@@ -295,8 +297,10 @@ def _make_state_access(kept: Any) -> StateAccess:
         return StateAccess(kept.getstate, kept.setstate)
     if hasattr(kept, "get_state") and hasattr(kept, "set_state"):  # torch.Generator and numpy.random.RandomState
         return StateAccess(kept.get_state, kept.set_state)
-    if is_transformer(kept):
+    if is_transformer(kept) and hasattr(kept, "partial_fit"):
         return StateAccess(lambda: dict(vars(kept)), vars(kept).update)
+    if is_transformer(kept):  # it learns nothing in the loop, and a restarted script has fitted it again
+        return StateAccess(lambda: None, lambda _: None)
     remedy = ". To keep the attributes of a plain object, write keep=[vars(...)]" if hasattr(kept, "__dict__") else ""
     raise ScriptError(f"`keep` cannot restore a {type(kept).__name__} in place; pass {KINDS}{remedy}")
 

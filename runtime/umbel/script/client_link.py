@@ -24,6 +24,7 @@ from umbel.script.messages import (
 )
 from umbel.script.privacy import ScriptPrivacy
 from umbel.sdk.reported_metrics import Remark
+from umbel.sdk.seeding import seed_each
 
 OWN_RANKS = (
     "the script has started other ranks, which would not get the global weights; let the silo start them, as torchrun "
@@ -82,6 +83,8 @@ class ClientLink:
         self.task = self._receive()
         if self.task.probes:
             _discard_output()
+        if self.task.probes and self.task.kind == "evaluate":
+            seed_each(0, 0, 0)  # or an error rate on random rows would differ between the probe's rounds
         self._stopped = False
 
     def fetch(self, which: str) -> Iterator[tuple[str, Any]]:

@@ -157,16 +157,28 @@ class EndingRun(ScriptRun):
         Returns:
             Whether what the script has evaluated since its loop or its last `report` may be the job's model.
         """
-        copies, has_module_run = self._copies.take() if self._copies else ([], True)
-        is_jobs_model = True
+        if self._copies is None:
+            return True
+        copies, has_module_run, has_other_layers = self._copies.take()
+        is_jobs_model = has_module_run or not has_other_layers
         with contextlib.suppress(ScriptError):  # the script has taken the module or its copy apart
             others = [model for model in map(self._model.with_weights, copies) if not self._is_like_module(model)]
             earlier = [model for model in others if self._is_global(model)]
-            if earlier and len(copies) == 1 and not has_module_run and self._stage is Stage.AFTER_LOOP:
+            if earlier and len(copies) == 1 and not has_module_run and self._may_replace_module():
                 self._model = earlier[0]
+                is_jobs_model = True
             elif others:
                 is_jobs_model = not earlier and (has_module_run or len(others) < len(copies))
+            # The script may take a copy for its result, which the job cannot follow.
+            self._has_unsent_work |= not (is_jobs_model or has_module_run) and self._may_replace_module()
         return self._client.gather(is_jobs_model)[0]
+
+    def _may_replace_module(self) -> bool:
+        """Not if the script has loaded an earlier model into the module, and has thus chosen that one."""
+        if self._stage is not Stage.AFTER_LOOP:
+            return False
+        digest = self._model.digest_before_cast()
+        return digest == self._model.loaded_digest or not self._find_round(digest)
 
     def _is_like_module(self, copy: ScriptModel) -> bool:
         if copy.digest_before_cast() == self._model.digest_before_cast():
@@ -292,6 +304,8 @@ class EndingRun(ScriptRun):
             # If the loop may still go on, only restored weights show that the script has left it.
             if self._stage is Stage.AFTER_LOOP or final is FinalWeights.RESTORED:
                 self._close_if_due(final, reports=True)
+        if self._stage is Stage.CLOSED:  # no later evaluation can be published
+            self.until_end.close()
         declared = self._select_declared(validated)
         current_names, reason = self._send_final_metrics(declared) if is_jobs_model else (set(), "other module")
         self._has_unsent_work |= not is_jobs_model

@@ -3,20 +3,40 @@
 The hook is registered only when the loop has ended. Inside the loop, it would recompile a compiled model in each round.
 """
 
+import contextlib
+import warnings
 import weakref
-from typing import Any
+from collections import defaultdict
+from typing import Any, NamedTuple
 
 import torch
 from torch.nn.modules.module import register_module_forward_pre_hook
 
 from umbel.script.torch_weights import TorchWeights
 from umbel.script.weights import Weights
+from umbel.script.wrappers import observe_calls
 
 MOST_COPIES = 2  # that are held until the next `report`; each may fill a GPU
+SAMPLE_VALUES = 16  # of a layer's first parameter, which tell it from its earlier states
+
+
+class Evaluated(NamedTuple):
+    """What has run.
+
+    Attributes:
+        copies: Whole copies of the job's module.
+        has_module_run: A part of the job's module has run, or compiled code, which may be such a part.
+        has_other_layers: A layer has run that is like one of the job's module, but has other values. That is all that
+            shows of a copy whose own `forward` is not called, such as a ModuleDict.
+    """
+
+    copies: list[TorchWeights]
+    has_module_run: bool = False
+    has_other_layers: bool = False
 
 
 class EvaluatedCopies:
-    """The copies of the job's module that have run."""
+    """Watches all modules, until it is closed."""
 
     def __init__(self, weights: Weights) -> None:
         assert isinstance(weights, TorchWeights)
@@ -24,27 +44,61 @@ class EvaluatedCopies:
         self._parts = {id(part): part for part in weights.model.modules()}
         self._classes = {type(part) for part in self._parts.values()}
         self._seen: weakref.WeakValueDictionary[int, Any] = weakref.WeakValueDictionary()
+        self._samples: dict[torch.dtype, dict[object, set[object]]] = {}  # of the job's layers, by class and shape
         self._copies: list[TorchWeights] = []
         self._has_module_run = False
+        self._has_other_layers = False
+        warnings.filterwarnings("ignore", r"Using .torch.compile\(module\). when there are global hooks")
+        self._register()
+        self._wrappers = contextlib.ExitStack()
+        # A strict export fails with any global hook.
+        self._wrappers.enter_context(
+            observe_calls(torch.export, "export", before=lambda *_, **__: self._hook.remove(), after=self._register)
+        )
+
+    def _register(self, *_: Any, **__: Any) -> None:
         self._hook = register_module_forward_pre_hook(lambda module, _: self.note(module))
 
     def note(self, module: torch.nn.Module) -> None:
         # The compiler cannot trace the rest of this method, and so does not tell which module it runs.
         if torch.compiler.is_compiling() or id(module) in self._parts:
             self._has_module_run = True
+        elif type(module).__name__ == "OptimizedModule":  # the result of `torch.compile`, around one module
+            self.note(next(module.children()))
         elif type(module) in self._classes and id(module) not in self._seen:
             self._seen[id(module)] = module
             copy = self._weights.describe_copy(module)
             if copy and len(self._copies) < MOST_COPIES and not any(map(copy.shares_tensors, self._copies)):
                 self._copies.append(copy)
+            if not (self._copies or self._has_module_run or self._has_other_layers):
+                self._has_other_layers = self._has_other_values(module)
 
-    def take(self) -> tuple[list[TorchWeights], bool]:
-        """Returns the copies since the last call, and whether a part of the job's module or compiled code has run."""
-        taken = self._copies, self._has_module_run
+    def _has_other_values(self, layer: torch.nn.Module) -> bool:
+        first = next(layer.parameters(recurse=False), None)
+        if first is None or torch.nn.parameter.is_lazy(first):
+            return False
+        if first.dtype not in self._samples:
+            self._samples[first.dtype] = defaultdict(set)
+            for part in self._parts.values():
+                if (own := next(part.parameters(recurse=False), None)) is not None:
+                    self._samples[first.dtype][type(part), own.shape].add(_take_sample(own, first.dtype))
+        known = self._samples[first.dtype].get((type(layer), first.shape))
+        return known is not None and _take_sample(first, first.dtype) not in known
+
+    def take(self) -> Evaluated:
+        """Returns what has run since the last call."""
+        evaluated = Evaluated(self._copies, self._has_module_run, self._has_other_layers)
         self._seen.clear()
+        self._samples = {}
         self._copies = []
         self._has_module_run = False
-        return taken
+        self._has_other_layers = False
+        return evaluated
 
     def close(self) -> None:
+        self._wrappers.close()
         self._hook.remove()
+
+
+def _take_sample(parameter: torch.Tensor, dtype: torch.dtype) -> tuple[float, ...]:
+    return tuple(parameter.detach().flatten()[:SAMPLE_VALUES].to(dtype).tolist())

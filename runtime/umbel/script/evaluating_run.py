@@ -58,6 +58,7 @@ class EvaluatingRun(LoopRun):
 
     def exchange(self, metrics: Mapping[str, Any]) -> bool:
         if self._has_left_loop():
+            self._follow_evaluated_copy()
             self._close_as_test_silo()
             self._take_closing_model()
         else:

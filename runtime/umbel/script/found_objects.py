@@ -42,6 +42,7 @@ class FoundObject:
         self.kind = type(own).__name__
         self.is_saved_here = not check.is_saved(own) and _can_pickle(own)
         self._first_settings = copy.deepcopy(_list_settings(own))
+        self._groups = 0  # their number at this process's first checkpoint
 
     def save(self, dumps: Callable[[list[Any]], bytes]) -> bytes | None:
         """Raises WrongResult if a restarted optimizer would lack a group of parameters."""
@@ -49,9 +50,12 @@ class FoundObject:
         if own is None or not self.is_saved_here:
             return AS_MADE if self.is_saved_here else NOT_HERE
         settings = _list_settings(own)
-        if len(settings) != len(self._first_settings):
+        first = self._first_settings
+        is_as_made = not has_state(own) and repr(settings[: len(first)]) == repr(first)
+        # A restarted script may add a group again in its first round. That is harmless if no state belongs to it.
+        self._groups = self._groups or len(settings)
+        if len(settings) != (self._groups if is_as_made else len(first)):
             raise CodedScriptError(failure_codes.STATE_NOT_KEPT, f"{self.kind} has gained a group of parameters")
-        is_as_made = not has_state(own) and repr(settings) == repr(self._first_settings)
         return AS_MADE if is_as_made else dumps([_read_state(own)])
 
     def reset(self) -> None:
@@ -88,10 +92,13 @@ class FoundObjects:
     def list_saved_here(self) -> list[Any]:
         return [own for found in self._found if found.is_saved_here and (own := found.get()) is not None]
 
-    def list_outside_with_state(self) -> list[Any]:
-        """Returns the optimizers from before the loop that have stepped in it, and train no tensor of the model."""
-        alive = (own for reference in self._outside if (own := reference()) is not None)
-        return [own for own in alive if self._check.has_stepped(own) and has_state(own)]
+    def list_to_check(self) -> list[Any]:
+        """Returns the objects that have stepped in the loop, and may train only the model.
+
+        Plain SGD may train something else entirely, such as a perturbation, since a restart does not change it.
+        """
+        outside = (own for reference in self._outside if (own := reference()) is not None and has_state(own))
+        return [own for own in (*self.list_saved_here(), *outside) if self._check.has_stepped(own)]
 
     def save(self, dumps: Callable[[list[Any]], bytes]) -> list[tuple[str, str, bytes | None]]:
         """Returns each `SavedObject`. Raises WrongResult."""

@@ -99,7 +99,7 @@ class KeepCheck:
         self._found = weakref.WeakSet(found)
 
     def has_stepped(self, own: Any) -> bool:
-        return own in self._unkept
+        return own in self._kept or own in self._unkept
 
     def _note_method_step(self, own: Any, *args: Any, **kwargs: Any) -> None:
         # A scheduler that is told the epoch has no position of its own. Only a plateau's argument is a metric.

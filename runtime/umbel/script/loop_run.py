@@ -74,8 +74,6 @@ class LoopRun(EndingRun):
         self.planned_rounds = None if length is None else math.ceil(length / every)
         self._start(weights, examples)
         self._kept.found.agree(self._client.gather)
-        if self._client.task.job.has_checks:
-            weights.check_optimizers(self._kept.found.list_saved_here())
         self._length = length or math.inf
         numbered = enumerate(items)
         if self._client.task.saved:
@@ -145,6 +143,7 @@ class LoopRun(EndingRun):
     def exchange(self, metrics: Mapping[str, Any]) -> bool:
         if self._has_left_loop():
             self._restore_if_pending()
+            self._follow_evaluated_copy()
             self._run_closing_round(self._check_metrics("exchange", metrics))
             return True
         self._require_loop("exchange")
@@ -177,7 +176,7 @@ class LoopRun(EndingRun):
     def _prepare_checkpoint(self, current: ScriptRound, *, paused: bool) -> tuple[Checkpoint, Callable[[], None]]:
         self._kept.check.raise_if_failed()
         if self._client.task.job.has_checks:
-            self._model.weights.check_optimizers(self._kept.found.list_outside_with_state())
+            self._model.weights.check_optimizers(self._kept.found.list_to_check())
         position = LoopPosition(self._item, self._last_of_round, paused, self._stage is Stage.CLOSED, self._length)
         folder = new_folder(self._client.checkpoints)
         # Without a further round, a resumed loop would be empty, and the code after it would lack its variables.
@@ -254,7 +253,8 @@ class LoopRun(EndingRun):
         """Raises WrongResult if the script has gone back to this round only because a restart has reset its best."""
         job = self._client.task.job
         chosen = self._history.pooled.get(restored, {})
-        may_have_forgotten = job.has_checks and restored not in self._rounds_before_restart
+        is_last = self._history.model_digests.get(restored) == self._model.loaded_digest
+        may_have_forgotten = job.has_checks and not is_last and restored not in self._rounds_before_restart
         if not (may_have_forgotten and chosen and chosen.keys() <= job.directions.keys()) or self._kept.may_hold_best:
             return
         for number in sorted(self._rounds_before_restart):

@@ -36,6 +36,7 @@ SCALERS = {
 ENCODERS = ("LabelEncoder", "LabelBinarizer", "MultiLabelBinarizer", "OrdinalEncoder", "OneHotEncoder")
 # The `fit_transform` of these does not call `fit`.
 FIT_WHILE_TRANSFORMING = ("LabelEncoder", "MultiLabelBinarizer", "PowerTransformer", "TargetEncoder")
+CROSS_VALIDATIONS = ("cross_val_score", "cross_validate", "cross_val_predict", "learning_curve", "validation_curve")
 
 
 class MadeObjects:
@@ -60,6 +61,7 @@ class MadeObjects:
             "torch.amp": lambda amp: self._wrap(amp.GradScaler, "__init__", self._note_stepper),
             "torchvision.datasets": lambda datasets: self._wrap(datasets.DatasetFolder, "__init__", self._note_dataset),
             "sklearn.preprocessing": self._wrap_preprocessing,
+            "sklearn.model_selection": self._wrap_cross_validation,
         }
         finder = AfterImport(wrappers, lambda module: wrappers[module.__name__](module))
         with self._wrappers:
@@ -102,6 +104,20 @@ class MadeObjects:
             if hasattr(kind, "partial_fit"):
                 self._wrap(kind, "partial_fit", lambda own, name=name: self._note_fit(own, name, adds=True))  # type: ignore[misc]
 
+    def _wrap_cross_validation(self, model_selection: ModuleType) -> None:
+        """These functions fit copies, which transform none of the script's rows."""
+        counts: list[int] = []
+
+        def forget(*_: Any, **__: Any) -> None:
+            del self._fits[counts.pop() :]
+
+        for name in CROSS_VALIDATIONS:
+            self._wrappers.enter_context(
+                observe_calls(
+                    model_selection, name, before=lambda *_, **__: counts.append(len(self._fits)), after=forget
+                )
+            )
+
     def _note_fit(self, own: Any, kind: str, *, adds: bool = False) -> None:
         """Records the values now, since a script may fit one object to each of its columns in turn.
 
@@ -121,7 +137,7 @@ class MadeObjects:
     def describe_data_use(self, keep: Iterable[Any]) -> DataUse:
         """Returns what the script has derived from its data, except for the scalers and encoders in ``keep``."""
         exempt: dict[int, Any] = {}  # by id; a deep copy visits the steps of a pipeline too
-        copy.deepcopy([kept for kept in keep if is_transformer(kept)], exempt)
+        copy.deepcopy(list(_find_transformers(keep)), exempt)
         folders = [
             ClassFolder(os.path.abspath(dataset.root), list(dataset.classes))
             for dataset in self._datasets
@@ -134,7 +150,16 @@ class MadeObjects:
 
 def is_transformer(candidate: Any) -> bool:
     """Whether it is a scaler, an encoder or a pipeline of scikit-learn."""
-    return hasattr(candidate, "get_params") and hasattr(candidate, "transform")
+    return hasattr(candidate, "get_params") and (hasattr(candidate, "transform") or hasattr(candidate, "steps"))
+
+
+def _find_transformers(objects: Iterable[Any], depth: int = 3) -> Iterator[Any]:
+    """Also looks into containers, such as a dict with an encoder for each column."""
+    for own in objects:
+        if is_transformer(own):
+            yield own
+        elif depth and isinstance(own, dict | list | tuple):
+            yield from _find_transformers(own.values() if isinstance(own, dict) else own, depth - 1)
 
 
 def _read_values(scaler: Any, kind: str) -> list[Any]:

@@ -3,6 +3,7 @@
 import contextlib
 import functools
 from collections.abc import Callable, Iterator
+from types import ModuleType
 from typing import Any
 
 Observer = Callable[..., object]  # gets the arguments of a call, the first of which is the object
@@ -10,9 +11,9 @@ Observer = Callable[..., object]  # gets the arguments of a call, the first of w
 
 @contextlib.contextmanager
 def observe_calls(
-    kind: type, name: str, *, before: Observer | None = None, after: Observer | None = None
+    kind: type | ModuleType, name: str, *, before: Observer | None = None, after: Observer | None = None
 ) -> Iterator[None]:
-    """Wraps a method of a class during the block. ``after`` is called only if the method has returned."""
+    """Wraps a class's method or a module's function during the block. ``after`` is called if it has returned."""
     method = getattr(kind, name)
     is_inherited = name not in vars(kind)
 

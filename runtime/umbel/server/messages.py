@@ -169,7 +169,7 @@ def welcome(
     down, up = layouts
     pooled_only = list_pooled_only(job, silo)
     metrics = [
-        pb.Metric(name=m.name, min=m.min, max=m.max, pooled_only=m.name in pooled_only, direction=m.direction)
+        pb.Metric(name=m.name, min=m.min, max=m.max, pooled_only=m.name in pooled_only, direction=m.evident_direction)
         for m in job.spec.metrics
     ]
     announced = [*privacy_features(job), *([ENCRYPTED_SPOOL] if job.spec.server.spool else [])]

@@ -80,7 +80,7 @@ def create_simulator(
     layout = loaded_model.layout(sorted(shared))  # in a server's order
     model = _pack_arrays(layout, shared)
     plan = replace(plan, script_rounds=maker.rounds, script_imports=maker.imported_elsewhere)
-    plan = replace(plan, script_has_loop=maker.has_own_loop)
+    plan = replace(plan, probes_script=maker.has_own_loop and not stored)
     if plan.silos or plan.settings.client_state.folders:
         plan = replace(plan, folder=folder / "silos")
 
@@ -96,7 +96,7 @@ def create_simulator(
     )
     job = replace(job, starts_from_file=spec.model.initial.uri is not None)
     job = replace(job, metric_rules=MetricRules.of(plan.job))
-    job = replace(job, directions={metric.name: metric.direction for metric in spec.metrics if metric.direction})
+    job = replace(job, directions={it.name: it.evident_direction for it in spec.metrics if it.evident_direction})
 
     def clients(job: JoinedJob) -> Clients:
         return _after_dry_run(machines.clients(code, plan, job, folder), model, own_private.get(plan.name(0), private))

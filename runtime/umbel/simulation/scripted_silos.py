@@ -79,7 +79,7 @@ class ScriptedSilos(OneByOne):
         silo = next((listed.name for listed in spec.silos if listed.role != "Evaluate"), None)
         is_repetition = self._settings.restarts or (self.plan.baseline and not self.is_trial)
         if (
-            not (silo and self._settings.has_checks and self.plan.script_has_loop and spec.evaluation.every_rounds)
+            not (silo and self._settings.has_checks and self.plan.probes_script and spec.evaluation.every_rounds)
             or is_repetition
         ):
             return

@@ -63,7 +63,7 @@ class SimulationPlan:
         given_data: The datasets whose paths come from an option, and not from simulation.yaml.
         script_rounds: The rounds of the script's loop on the sample, or 0 if they are unknown.
         script_imports: The files of the modules that the script has imported on the sample.
-        script_has_loop: Whether the script calls `rounds`.
+        probes_script: Whether the script calls `rounds`, and the simulation has not begun.
         separates_scripts: Whether each silo's script gets random numbers of its own, as without spec.seed.
         trials: Each silo's metrics of its training alone, for spec.results.compareWith.
     """
@@ -84,7 +84,7 @@ class SimulationPlan:
     given_data: tuple[str, ...] = ()
     script_rounds: int = 0
     script_imports: Sequence[str] = ()
-    script_has_loop: bool = False
+    probes_script: bool = False
     separates_scripts: bool = False
     trials: Mapping[str, TrialMetrics] = dataclasses.field(default_factory=dict)
 

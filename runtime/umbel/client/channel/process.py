@@ -22,7 +22,6 @@ from umbel.client.channel.memory import Shared
 from umbel.client.channel.requests import ClientSetup, Message
 from umbel.client.reporting import notices
 from umbel.common.contracts.failure_report import CODE, KILLED, MEMORY, Failure
-from umbel.common.contracts.script_command import ScriptCommand
 from umbel.common.processes import forks, scheduler
 from umbel.common.processes.child import FIXED_HASHES, Child, StartedProcess, start_process
 from umbel.common.processes.hash_seed import with_hash_seed
@@ -70,7 +69,7 @@ async def start(setup: ClientSetup, connection: socket.socket, shared: Shared) -
         descriptors=descriptors,
         # A scheduler's signals to the job's group then miss the user's code. At a terminal, only one group can read.
         own_group=scheduler.is_batch_job() and not os.isatty(0),
-        fork_server=forks.for_user_code() if ScriptCommand.of(setup.client) else None,
+        fork_server=forks.for_user_code() if setup.has_script else None,
     )
     return await start_process(command, forks.for_user_code())
 

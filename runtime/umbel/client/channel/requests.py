@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from umbel.common.contracts.closing_round import ClosingUpdate
+from umbel.common.contracts.script_command import ScriptCommand
 from umbel.sdk.pooled import Pooled
 
 Message = dict[str, Any]
@@ -52,6 +53,11 @@ class ClientSetup:
     shares_exceptions: bool = False
     is_device: bool = False
     stored_model: str = ""
+
+    @property
+    def has_script(self) -> bool:
+        """For the wire process, which starts the process that loads the code, and does not load it itself."""
+        return ScriptCommand.of(self.client) is not None
 
     def for_trial(self) -> ClientSetup:
         """Returns the setup of a process whose files are kept apart from the job's."""

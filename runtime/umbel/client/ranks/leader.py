@@ -26,7 +26,6 @@ from umbel.client.ranks.place import Place
 from umbel.client.ranks.points import Points
 from umbel.client.ranks.rendezvous import Addresses
 from umbel.common.contracts.failure_report import MEMORY, Failure
-from umbel.common.contracts.script_command import ScriptCommand
 from umbel.common.shielding import shielded
 from umbel.core.task_batch import JoinedJob
 from umbel.errors import UmbelError
@@ -55,7 +54,7 @@ class Leader:
         self._lost: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self._model_bytes = 0
         self._is_led = False  # the user's client is a `LedClient`
-        self._is_script = bool(ScriptCommand.of(process.setup.client))  # its ranks can only be started again together
+        self._is_script = process.setup.has_script  # its ranks can only be started again together
         self._running = 0  # the current call, once every rank knows it
         self._stopped = 0  # the last call that has to stop
         self._background: set[asyncio.Task[None]] = set()

@@ -127,8 +127,7 @@ class ScriptClient(Client):
         started = self._started or self._ensure_process(ctx).started
         job = call_of(ctx).job
         if job is not None:
-            private = [name for name in started.model.shapes if matches(name, job.local_parameters)]
-            check_model(started, job, private)
+            check_model(started, job, {tensor.name: tuple(tensor.shape) for tensor in job.model.tensors})
             call_of(ctx).report.remarks = self._pending_remarks  # so that they are shown before round 1
             self._remark_on_sent_frozen(started, ctx)
         return started.examples
@@ -256,12 +255,10 @@ class ScriptClient(Client):
         call_of(ctx).report.remarks = self._pending_remarks
         self._pending_remarks = ()
         if self._version < 0:
-            private = {
-                name: it.shape for name, it in parameters.items() if matches(name, call_of(ctx).local_parameters)
-            }
-            check_model(process.started, _get_job(ctx), private)
+            shapes = {name: array.shape for name, array in parameters.items()}
+            check_model(process.started, _get_job(ctx), shapes)
             if checkpoints.has_checkpoint(ctx.state):
-                check_private_shapes(process.started, private)
+                check_private_shapes(process.started, shapes)
             self._remark_on_sent_frozen(process.started, ctx)
         self._use_own_private(process, parameters, ctx)
         self._version = version

@@ -1,6 +1,6 @@
 """Checks that a script which has reached its loop fits the job and its model."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 
 from umbel.common.contracts import failure_report
 from umbel.common.contracts.failure_codes import LOCAL_SHAPE_CHANGED, UNKNOWN_LOOP_LENGTH
@@ -12,6 +12,7 @@ from umbel.script.messages import LoopReached
 from umbel.sdk.api import Unsuitable, WrongResult
 from umbel.sdk.call import ScriptJob
 from umbel.sdk.context import Context, call_of
+from umbel.tensors.layout import matches
 from umbel.tensors.placeholder import is_placeholder
 
 
@@ -36,24 +37,24 @@ def check_length(rounds: int | None, ctx: Context) -> None:
         raise WrongResult(UNKNOWN_LOOP_LENGTH)
 
 
-def check_model(started: LoopReached, job: ScriptJob, private: Collection[str]) -> None:
+def check_model(started: LoopReached, job: ScriptJob, shapes: Mapping[str, tuple[int, ...]]) -> None:
     """Checks that the script's model has the layout and the frozen weights of the job's model.
 
     Args:
-        private: The names of the private tensors, which may have any shape.
+        shapes: Those of the job's shared tensors. A private tensor may have any shape.
 
     Raises:
         OtherModel: The models differ.
     """
     _check_send_frozen(started, job)
-    own = {name: started.model.shapes.get(name, ()) for name in private}
-    _check_layout(started, own | {tensor.name: tuple(tensor.shape) for tensor in job.model.tensors})
+    private = {name: shape for name, shape in started.model.shapes.items() if matches(name, job.local_parameters)}
+    _check_layout(started, {**shapes, **private})
     _check_frozen(started, dict(job.model.frozen))
 
 
 def check_private_shapes(started: LoopReached, stored: Mapping[str, tuple[int, ...]]) -> None:
     """Raises WrongResult if a private tensor of a resumed script does not have the shape of the silo's stored one."""
-    for name, shape in stored.items():
+    for name, shape in stored.items():  # `check_model` has compared the shared ones
         if started.model.shapes[name] != shape:
             raise WrongResult(LOCAL_SHAPE_CHANGED, f"{name!r}, from {shape} to {started.model.shapes[name]}")
 

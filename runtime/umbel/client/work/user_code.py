@@ -21,7 +21,6 @@ from umbel.client.storage.seed_secret import open_secret
 from umbel.client.storage.tensor_files import remove_unfinished
 from umbel.common.contracts.failure_report import Failure
 from umbel.common.contracts.protocol_features import SECRET_SEEDS, SECURE_AGGREGATION
-from umbel.common.contracts.script_command import ScriptCommand
 from umbel.privacy.noise import Noise
 from umbel.sdk.data_names import ranks
 from umbel.sizing.silo import check_silo, silo_needs
@@ -93,7 +92,7 @@ class UserCode:
 
     @property
     def is_script(self) -> bool:
-        return ScriptCommand.of(self._process.setup.client) is not None
+        return self._process.setup.has_script
 
     @property
     def folders(self) -> tuple[Path, Path]:

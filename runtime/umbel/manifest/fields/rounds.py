@@ -197,6 +197,13 @@ class Metric(PartWithUnset):
         return {"Higher": 1, "Lower": -1, None: 0}[better]
 
     @property
+    def evident_direction(self) -> int:
+        """Like `direction`, but also for an accuracy or an error without `better`. The server decides nothing by it."""
+        if self.direction or not SYNONYMS_OF_MEANS.fullmatch(self.name):
+            return self.direction
+        return 1 if "acc" in self.name.lower() else -1
+
+    @property
     def range(self) -> Range:
         return (-math.inf if self.min is None else self.min, math.inf if self.max is None else self.max)
 

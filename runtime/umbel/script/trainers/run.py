@@ -440,6 +440,7 @@ class TrainerRun(EndingRun):
         else:
             self.final_validation.send_held_back()
             self.metrics.note_reported(metrics)
+            self._follow_evaluated_copy()
             self._run_closing_round(self._check_metrics("exchange", metrics))
         return True
 
