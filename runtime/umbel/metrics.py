@@ -132,7 +132,8 @@ def ratio(numerators: Any, denominators: Any) -> float:
     Args:
         numerators: The numerator of each example, such as its wrong words, or their total.
         denominators: The denominator of each example, such as the words of its reference, or their total. It may be 0,
-            as for a silent clip, whose errors still count.
+            as for a silent clip, whose errors still count. The privacy thresholds count the examples whose denominator
+            is not 0. A single number counts as that many examples, so pass even one example's value in a list.
 
     Example:
         >>> umbel.metrics.ratio([1, 0, 2], [4, 8, 0])  # 3 errors in 12 words

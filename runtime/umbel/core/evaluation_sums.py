@@ -68,8 +68,7 @@ class EvaluationSums:
             silo_sums = self._new_reducer()
             min_examples = self._spec.privacy.min_examples
             silo_sums.add(examples, metrics)
-            # A metric may rest on fewer examples than the silo has evaluated.
-            small = {name for name, total in silo_sums.sums.items() if total.members and total.examples < min_examples}
+            small = {name for name, total in silo_sums.sums.items() if total.members and _is_small(total, min_examples)}
             pooled.dropped[BELOW_MIN_EXAMPLES] += len(small)
             metrics = {name: value for name, value in metrics.items() if name not in small}
             role = "Evaluate" if is_test else "Train"
@@ -214,6 +213,11 @@ class EvaluationSums:
         )
 
 
+def _is_small(total: MetricTotal, min_examples: int) -> bool:
+    """Whether a silo's metric rests on too few examples. These may be fewer than the silo has evaluated."""
+    return total.examples < min_examples or bool(total.kind and total.kind.has_few_values(total.cells, min_examples))
+
+
 def _summarize(released: ReleasedMetrics, sums: Reducer) -> dict[str, Any]:
     """Returns the values with their confidence intervals, as the record stores them."""
     intervals = {}
@@ -266,7 +270,7 @@ def describe_evaluation(data: str, examples: int, metrics: Mapping[str, float], 
     sums = Reducer(dict.fromkeys(metrics, (-math.inf, math.inf)))
     if min_examples:
         sums.add(examples, metrics)
-    small = {name for name, total in sums.sums.items() if total.examples < min_examples}
+    small = {name for name, total in sums.sums.items() if _is_small(total, min_examples)}
     finite = {name: float(value) for name, value in metrics.items() if math.isfinite(value)}
     return BaselineMetrics(data, examples, finite, sorted(small | _find_rare_class_metrics(sums, min_examples)))
 

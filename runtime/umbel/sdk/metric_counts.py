@@ -30,7 +30,7 @@ from umbel.tensors.layout import Array
 Label = int | Literal["macro", "foreground"] | None
 CurveLabel = int | Literal["macro", "weighted"] | None
 
-MAX_ROW_UNITS = 2**24  # that one row of a ratio counts as, so that their sum stays an exact float
+MAX_TOTAL_ROWS = 2**24  # that a ratio's single total counts as, so that their sum stays an exact float
 SCAN_AXES = 4  # cases, and three of space
 NOT_FINITE = "a value is not finite; drop such examples"
 MULTI_LABEL_METRICS = (*curves.MEASURES, "precision", "recall", "f1")
@@ -165,7 +165,8 @@ def perplexity(losses: Any, counts: Any) -> Pooled:
 
 def ratio(numerators: Any, denominators: Any) -> Pooled:
     name = RatioOfSums.pattern
-    above, below = (np.atleast_1d(as_numbers(name, given)).astype(np.float64) for given in (numerators, denominators))
+    given = as_numbers(name, numerators), as_numbers(name, denominators)
+    above, below = (np.atleast_1d(array).astype(np.float64) for array in given)
     if above.shape != below.shape:
         raise input_error(name, f"the shapes are {above.shape} and {below.shape}; pass one denominator per numerator")
     if not (np.isfinite(above).all() and np.isfinite(below).all()):
@@ -176,7 +177,10 @@ def ratio(numerators: Any, denominators: Any) -> Pooled:
         return Pooled.empty(name)
     if max(np.abs(above).max(), below.max()) >= MAX_NUMBER:
         raise input_error(name, f"a value exceeds {MAX_NUMBER:g}; scale the values down")
-    cells = (np.ceil(np.minimum(below, MAX_ROW_UNITS)).sum(), (below == 0).sum(), above.sum(), below.sum())
+    is_filled = below.reshape(len(below), -1).any(axis=1)
+    # A single number is a total. Like the count of a mean, its denominator stands for the examples behind it.
+    filled = is_filled.sum() if given[1].ndim else math.ceil(min(below[0], MAX_TOTAL_ROWS))
+    cells = (filled, (~is_filled).sum(), above.sum(), below.sum())
     metric = Pooled.of(name, dict(enumerate(map(float, cells))))
     metric.rows = len(above)
     return metric

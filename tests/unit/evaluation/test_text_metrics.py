@@ -69,10 +69,25 @@ def test_a_silo_of_silent_clips_counts_and_only_three_digits_are_published(masks
     assert (results["pooled"], released.warnings) == ({"wer": {}, "bleu": {}}, {})
 
 
-@pytest.mark.parametrize(("words", "published"), [(3, {}), (4, {"m": 0.25})])
-def test_a_ratio_needs_min_examples_in_its_denominator(words, published):
-    silo = (20, {"m": metrics.ratio([1] + [0] * 19, [words] + [0] * 19)})
-    assert release([silo] * 3, role="Train").record.evaluate == published
+def dictate(spoken: int) -> tuple[int, dict[str, float]]:
+    """Returns a silo of 40 clips. Each spoken one has 5 errors in 20 words, and the silent ones have none."""
+    is_spoken = np.arange(40) < spoken
+    return 40, {"m": metrics.ratio(5 * is_spoken, 20 * is_spoken)}
+
+
+@pytest.mark.parametrize(("spoken", "published"), [(3, {}), (4, {"m": 0.25})])
+def test_a_ratio_needs_min_examples_with_a_denominator(spoken, published):
+    assert release([dictate(spoken)] * 3, role="Train").record.evaluate == published
+
+
+@pytest.mark.parametrize("role", ["Train", "Evaluate"])
+@pytest.mark.parametrize(
+    ("spoken", "own", "pooled"), [(0, {}, {"m": 0.25}), (1, {}, {}), (10, {}, {}), (11, {"m": 0.25}, {"m": 0.25})]
+)
+def test_a_silos_few_spoken_clips_are_neither_shown_nor_left_to_subtract(role, spoken, own, pooled):
+    stored = release([*map(dictate, (spoken, 20, 25, 30))], role=role, results={"bySilo": True}).stored
+    assert stored["bySilo"]["a"]["metrics"] == own
+    assert (stored["external"]["metrics"] if role == "Evaluate" else stored["evaluate"]) == pooled
 
 
 def test_a_silos_totals_do_not_count_as_one_example():

@@ -96,6 +96,10 @@ class MetricKind(ABC):
         """Whether a class occurs, but has too few examples for an interval or for a test silo's value."""
         return False
 
+    def has_few_values(self, sums: Sums, min_count: int) -> bool:
+        """Whether the value rests on some examples, but on too few, even if its `size` is large enough."""
+        return False
+
     def count_by_score(self, sums: Sums) -> list[int]:
         """Returns how many examples have each distinct score, if the kind has one score per example; otherwise []."""
         return []

@@ -100,15 +100,14 @@ class Perplexity(Mean):
 class RatioOfSums(FourNumbers):
     """The sum of numerators over the sum of denominators, such as a word error rate.
 
-    A row counts as its denominator, rounded up, so that a silo's totals do not count as one example. A row with a
-    denominator of 0 counts as 1.
+    A row whose denominator is 0 adds its numerator, but hides no other row. So the thresholds count the filled rows.
     """
 
     pattern = "ratio"
     allows_noise = False
 
     class Fields(NamedTuple):
-        units: Fraction  # the sum of the rounded denominators
+        filled_rows: Fraction  # whose denominator is not 0
         empty_rows: Fraction
         numerator: Fraction
         denominator: Fraction
@@ -117,23 +116,26 @@ class RatioOfSums(FourNumbers):
         return self.Fields(*_in_order(sums))
 
     def _has_valid_fields(self, cells: Cells) -> bool:
-        units, empty_rows, _, _ = self.read(cells)
-        return are_counts(map(float, (units + 1, empty_rows + 1))) and self.is_possible(cells)
+        filled, empty, _, _ = self.read(cells)
+        return are_counts(map(float, (filled + 1, empty + 1))) and self.is_possible(cells)
 
     def is_possible(self, sums: Sums) -> bool:
-        units, empty_rows, _, denominator = self.read(sums)
-        return min(units, empty_rows, denominator) >= 0 < units + empty_rows and bool(units) == bool(denominator)
+        filled, empty, _, denominator = self.read(sums)
+        return min(filled, empty, denominator) >= 0 < filled + empty and bool(filled) == bool(denominator)
 
     def size(self, sums: Sums) -> int:
         fields = self.read(sums)
-        return int(fields.units + fields.empty_rows)
+        return int(fields.filled_rows + fields.empty_rows)
 
     def value(self, sums: Sums) -> float:
         fields = self.read(sums)
         return to_float(fields.numerator / fields.denominator) if fields.denominator else math.nan
 
+    def has_few_values(self, sums: Sums, min_count: int) -> bool:
+        return 0 < self.read(sums).filled_rows < min_count
+
     def is_publishable(self, sums: Sums, min_count: int) -> bool:
-        return self.read(sums).units >= min_count
+        return self.read(sums).filled_rows >= min_count
 
     def fills_subgroup(self, sums: Sums, min_count: int) -> bool:
         return self.is_publishable(sums, min_count) and super().fills_subgroup(sums, min_count)
