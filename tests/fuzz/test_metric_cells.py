@@ -56,9 +56,10 @@ CELLS = {
     ),
     "ratio": st.fixed_dictionaries({0: COUNTS | st.just(0), 1: COUNTS | st.just(0), 2: NUMBERS, 3: NUMBERS}),
     "bleu": st.fixed_dictionaries({0: COUNTS}, optional=dict.fromkeys(range(1, 11), COUNTS)),
-    # The images, and then the objects, and two bins each of all, the right and the ignored detections.
+    # The images, the objects and their images, and two bins each of all, the right and the ignored detections.
     "mean_average_precision:50:1": st.fixed_dictionaries(
-        {-16384: COUNTS}, optional=dict.fromkeys((-49152, -49151, -49150, -16383, -16382, 16385, 16386), COUNTS)
+        {-16384: COUNTS},
+        optional=dict.fromkeys((-49152, 16384, -49151, -49150, -16383, -16382, 16385, 16386), COUNTS),
     ),
     "mean": st.fixed_dictionaries({0: COUNTS, 1: NUMBERS, 2: st.integers(0, 1), 3: st.integers(0, 1)}),
     **dict.fromkeys(

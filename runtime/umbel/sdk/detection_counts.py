@@ -44,8 +44,9 @@ def measure_detections(targets: Any, predictions: Any, classes: int, iou: float 
         _match_image(_Entry(target, f"targets[{number}]"), _Entry(prediction, f"predictions[{number}]"), kind)
         for number, (target, prediction) in enumerate(zip(targets, predictions, strict=True))
     ]
-    joined = MatchedImage(*map(np.concatenate, zip(*images, strict=True)))
-    return Pooled.of(kind_name, kind.count(images=len(images), **joined._asdict()))
+    objects, *detections = zip(*images, strict=True)
+    labels, scores, right, ignored = map(np.concatenate, detections)
+    return Pooled.of(kind_name, kind.count(objects=objects, labels=labels, scores=scores, right=right, ignored=ignored))
 
 
 def _to_percent(iou: float) -> str:

@@ -76,10 +76,21 @@ def test_a_map_of_only_some_images_is_withheld():
     assert "covers only some of the reported examples" in released.warnings["map"]
 
 
-@pytest.mark.parametrize(("objects", "published"), [(10, set()), (11, {"map", "map50"})])
-def test_test_silos_publish_nothing_for_a_rare_class(objects, published):
-    rare = {"boxes": [BOX] * objects, "labels": [3] * objects}
-    assert release(split({30, 60}, [rare, *TARGETS[1:]], classes=4)).record.external.metrics.keys() == published
+@pytest.mark.parametrize(("images", "published"), [(1, set()), (10, set()), (11, {"map", "map50"})])
+def test_test_silos_publish_nothing_for_a_rare_class(images, published):
+    targets = [{"boxes": [BOX] * 12, "labels": [3] * 12}] * images + TARGETS[images:]
+    assert release(split({30, 60}, targets, classes=4)).record.external.metrics.keys() == published
+
+
+@pytest.mark.parametrize(("images", "shown"), [(0, "bcd"), (1, "cd"), (11, "abcd")])
+def test_one_patients_lesions_are_neither_shown_nor_left_to_subtract(images, shown):
+    def screen(ill):
+        lesions = {"boxes": [BOX] * 12, "labels": [0] * 12}
+        return measure([lesions] * ill + [NOTHING] * (40 - ill), [PREDICTION] * 40)
+
+    stored = release([*map(screen, (images, 15, 20, 25))], results={"bySilo": True}).stored
+    assert "".join(silo for silo, own in stored["bySilo"].items() if own["metrics"]) == shown
+    assert stored["external"]["metrics"].keys() == {"map", "map50"}
 
 
 def test_subgroups():
@@ -161,11 +172,11 @@ def test_differential_privacy_refuses_it():
 
 def test_counts_that_no_data_can_give_are_refused():
     metric = metrics.mean_average_precision([TARGET], [PREDICTION], num_classes=1, iou=0.5)
-    objects, detections, images, right = sorted(metric.cells)
-    for key in (objects, detections, images):
+    objects, detections, images, right, with_class = sorted(metric.cells)
+    for key in (objects, detections, images, with_class):
         with pytest.raises(ValueError, match="not the cells"):
             Pooled.of(metric.kind, {other: 1 for other in metric.cells if other != key})
-    for added in ({right: 2}, {objects - 1: 1}, {2**20: 1}, {detections: 1.5}):
+    for added in ({right: 2}, {with_class: 2}, {objects - 1: 1}, {2**20: 1}, {detections: 1.5}):
         with pytest.raises(ValueError, match="not the cells"):
             Pooled.of(metric.kind, {**metric.cells, **added})
 

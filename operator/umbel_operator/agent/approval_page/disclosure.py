@@ -22,8 +22,8 @@ WITH_UPDATE = (
 )
 POOLED = (
     "Some come with counts, such as the rows of each class, or for an AUC, nearly each row's score and label. A "
-    "detector sends the objects of each class, and nearly each detection's class, score and outcome, but no box. A "
-    "speech or translation model sends totals of words and errors, but no text."
+    "detector counts each class's objects and images, and sends nearly each detection's class, score and outcome, but "
+    "no box. A speech or translation model sends totals of words and errors, but no text."
 )
 CALIBRATION = (
     "An AUC of predicted risks comes with this silo's calibration slope, calibration intercept, ratio of observed to "

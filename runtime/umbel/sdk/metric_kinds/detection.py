@@ -4,11 +4,13 @@ Each class has histograms of its detections' scores: one of all detections, and 
 detections and one of those that a crowd makes count as neither right nor wrong. The bins run from the highest score
 down, starting at 1. Bin 0 of a class's first histogram counts its true objects, so that missed ones lower the recall.
 Bin 0 of class 0's second histogram counts the images, so that a silo without objects counts toward the thresholds.
+Bin 0 of a class's third histogram counts the images that have the class, since many objects can be one patient's.
 
 A key is a cell's index in an array with the axes class, histogram and bin, less half of that array's size.
 """
 
 import math
+from collections.abc import Sequence
 
 import numpy as np
 from numpy.typing import NDArray
@@ -67,12 +69,12 @@ class MeanAveragePrecision(MetricKind):
     # ---- in the silo
 
     def count(
-        self, *, images: int, objects: Integers, labels: Integers, scores: Floats, right: Integers, ignored: Integers
+        self, *, objects: Sequence[Integers], labels: Integers, scores: Floats, right: Integers, ignored: Integers
     ) -> Cells:
         """Returns the cells of matched detections.
 
         Args:
-            objects: The class of each true object.
+            objects: For each image, the class of each true object.
             right: For each detection, a bit for each threshold at which it has found an object.
             ignored: The same for the thresholds at which it has found only a crowd.
         """
@@ -81,7 +83,9 @@ class MeanAveragePrecision(MetricKind):
         matched = np.flatnonzero(outcomes)
         rows, bits = np.nonzero(outcomes[matched, None] >> np.arange(2 * len(self.thresholds)) & 1)
         of_matches = places[matched[rows]] + (1 + bits) * self._bins
-        parts = (np.full(images, self._images_index), objects * self._class_cells, places, of_matches)
+        of_objects = np.concatenate(objects) * self._class_cells
+        of_classes = np.concatenate([np.unique(own) for own in objects]) * self._class_cells + 2 * self._bins
+        parts = (np.full(len(objects), self._images_index), of_objects, of_classes, places, of_matches)
         return self._limit_cells(*np.unique(np.concatenate(parts), return_counts=True))
 
     def to_cells(self, sums: Sums) -> Cells:
@@ -121,7 +125,9 @@ class MeanAveragePrecision(MetricKind):
         cells = SparseCounts(sums, self._offset)
         if self.size(sums) < 1 or cells.indices[0] < 0 or cells.indices[-1] >= self.classes * self._class_cells:
             return False
-        if cells.counts.sum() >= 2**53:
+        objects, images = self._count_objects(cells), self._count_images(cells)
+        has_images = (np.minimum(objects, 1) <= images) & (images <= np.minimum(objects, self.size(sums)))
+        if cells.counts.sum() >= 2**53 or not has_images.all():
             return False
         matches = cells.indices[(cells.indices % self._class_cells >= self._bins) & (cells.indices % self._bins > 0)]
         class_starts = matches - matches % self._class_cells
@@ -141,8 +147,8 @@ class MeanAveragePrecision(MetricKind):
         return self._sum_precisions(cells) / (classes * len(self.thresholds) * len(RECALLS)) if classes else math.nan
 
     def has_rare_class(self, sums: Sums, min_count: int) -> bool:
-        objects = self._count_objects(SparseCounts(sums, self._offset))
-        return bool(((objects > 0) & (objects < min_count)).any())
+        images = self._count_images(SparseCounts(sums, self._offset))
+        return bool(((images > 0) & (images < min_count)).any())
 
     def caveats(self, sums: Sums) -> Details:
         cells = SparseCounts(sums, self._offset)
@@ -155,6 +161,9 @@ class MeanAveragePrecision(MetricKind):
 
     def _count_objects(self, cells: SparseCounts) -> Floats:
         return cells.at(np.arange(self.classes) * self._class_cells)
+
+    def _count_images(self, cells: SparseCounts) -> Floats:
+        return cells.at(np.arange(self.classes) * self._class_cells + 2 * self._bins)
 
     def _select_right(self, cells: SparseCounts) -> NDArray[np.bool_]:
         histograms, bins = np.divmod(cells.indices % self._class_cells, self._bins)
