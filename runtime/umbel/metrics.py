@@ -146,7 +146,7 @@ def bleu(references: Any, outputs: Any, *, tokenize: str = "13a") -> float:
     """Returns sacrebleu's BLEU of all silos' texts, from 0 to 100. The silos need the package sacrebleu.
 
     Args:
-        references: The right text of each example, or a list of right texts.
+        references: The right text of each example, or a list of right texts, which None may pad.
         outputs: The model's text for each example.
         tokenize: The name of one of sacrebleu's tokenizers, such as ``"zh"`` for Chinese.
 

@@ -8,6 +8,11 @@ import numpy as np
 from umbel.tensors.layout import Array
 
 
+def unwrap_table(values: Any) -> Any:
+    """Returns a DataFrame as an array, since iterating over it gives no rows. Returns anything else as it is."""
+    return np.asarray(values) if hasattr(values, "columns") else values
+
+
 def as_array(value: Any) -> Array:
     """Returns any library's array as one of NumPy. Raises whatever that library raises if this is not possible.
 

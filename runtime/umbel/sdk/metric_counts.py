@@ -88,6 +88,8 @@ def _not_one_hot(name: str, labels: Any) -> None:
 def as_numbers(name: str, values: Any) -> Array:
     """Returns the values as an array. One of numbers is not copied."""
     try:
+        if isinstance(values, list | tuple) and values and hasattr(values[0], "detach"):  # as from `list.extend`
+            values = [as_array(tensor) for tensor in values]
         array = as_array(values)
         return array.astype(np.float64) if array.dtype.kind in "OSU" else array
     except TypeError, ValueError:

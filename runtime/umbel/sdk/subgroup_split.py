@@ -8,7 +8,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from umbel.common.contracts.subgroup_levels import MAX_LEVELS, MISSING
-from umbel.sdk.arrays import as_array
+from umbel.sdk.arrays import as_array, unwrap_table
 from umbel.sdk.metric_counts import as_numbers, input_error, measuring_subsets
 from umbel.sdk.metric_kinds.registry import get_kind
 from umbel.sdk.pooled import Pooled
@@ -26,7 +26,7 @@ def measure_subgroups(
         raise input_error(NAME, "pass the function and then its arrays, as in by_subgroup(auc, labels, scores, …)")
     if not (hasattr(groups, "items") and getattr(groups, "ndim", 2) == 2 and len(groups.keys())):
         raise input_error(NAME, 'groups must map each variable to its values, as in groups={"sex": sex}')
-    arrays = [_as_rows(array) for array in arrays]
+    arrays = [_as_rows(unwrap_table(array)) for array in arrays]
     by_example = {name: as_numbers(NAME, option) for name, option in options.items() if np.ndim(option)}
     _check_lengths({f"array {number}": array for number, array in enumerate(arrays, 1)} | by_example, groups)
 
@@ -63,9 +63,13 @@ def _as_rows(values: Any) -> Any:
         isinstance(values, Collection) and not isinstance(values, str | Mapping) and getattr(values, "ndim", 1) > 0
     )
     first = next(iter(values), None) if is_list else None
-    if isinstance(first, list | tuple) and first:  # several references for one text
+    if isinstance(first, list | tuple | np.ndarray) and _has_items(first):  # several references for one text
         first = first[0]
     return np.fromiter(values, object, len(values)) if isinstance(first, str | Mapping) else as_numbers(NAME, values)
+
+
+def _has_items(row: Any) -> bool:
+    return getattr(row, "ndim", 1) > 0 and len(row) > 0
 
 
 def _check_lengths(arrays: Mapping[str, Any], groups: Mapping[str, Any]) -> None:

@@ -134,6 +134,14 @@ def test_only_a_hundred_detections_of_a_class_count():
     assert found == pytest.approx([0.01, 0, 1])
 
 
+@pytest.mark.frameworks
+def test_scores_may_be_a_list_of_tensors_with_gradients():
+    import torch
+
+    scores = list(torch.tensor([0.9], requires_grad=True))
+    assert measure([TARGET], [PREDICTION | {"scores": scores}])[1] == {"map": 1, "map50": 1}
+
+
 def test_boxes_in_three_dimensions():
     target = {"boxes": [[0, 0, 0, 4, 4, 10]], "labels": [0]}
     prediction = {"boxes": [[0, 0, 0, 4, 4, 3]], "labels": [0], "scores": [1.0]}  # an IoU of 0.3

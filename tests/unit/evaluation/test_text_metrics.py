@@ -5,6 +5,7 @@ import sys
 
 import jiwer
 import numpy as np
+import pandas as pd
 import pytest
 import sacrebleu
 from hypothesis import given, settings
@@ -117,6 +118,21 @@ def test_bleu_smooths_and_penalizes_like_sacrebleu(output, tokenize):
     assert metrics.bleu([references, references[0]], [output] * 2, tokenize=tokenize) == pytest.approx(wanted)
 
 
+@pytest.mark.parametrize("as_table", [list, pd.DataFrame])
+def test_bleu_reads_the_rows_of_a_padded_table(as_table):
+    rows = [["take one tablet a day", "take a tablet each day"], ["after meals take one", None]]
+    outputs = ["take a tablet a day", "after meals take two"]
+    wanted = sacrebleu.corpus_bleu(outputs, list(zip(*rows, strict=True))).score
+    assert metrics.bleu(as_table(rows), as_table(outputs)) == pytest.approx(wanted)
+    assert metrics.by_subgroup(metrics.bleu, as_table(rows), outputs, groups={"g": ["a", "b"]}) == pytest.approx(wanted)
+
+
+def test_subgroups_read_the_rows_of_a_table_of_numbers():
+    table = pd.DataFrame({"errors": [1, 0, 2], "words": [4, 8, 2], "g": ["a", "a", "b"]})
+    rate = metrics.by_subgroup(metrics.ratio, table[["errors"]], table[["words"]], groups=table[["g"]])
+    assert (rate, rate.subgroups["g"]) == (3 / 14, {"a": 1 / 12, "b": 1})
+
+
 def test_no_examples():
     assert all(math.isnan(value) and not value.cells for value in (metrics.ratio([], []), metrics.bleu([], [])))
 
@@ -151,6 +167,7 @@ def test_counts_that_no_data_can_give_are_refused(kind, cells):
         (lambda: metrics.ratio([math.inf], [3]), "not finite"),
         (lambda: metrics.ratio([1e308] * 2, [1, 1]), "scale the values down"),
         (lambda: metrics.bleu(["a", "b"], ["a"]), "2 references and 1 outputs"),
+        (lambda: metrics.bleu(["a", [None]], ["a", "b"]), r"references\[1\] has no text"),
         (lambda: metrics.bleu("a text", "a text"), "must be lists"),
         (lambda: metrics.bleu([[4, 2]], [[4, 2]]), "must be strings"),
         (lambda: metrics.bleu(["a"], ["a"], tokenize="14b"), "tokenize is '14b'; pass one of"),
