@@ -166,7 +166,7 @@ def mean_average_precision(targets: Any, predictions: Any, *, num_classes: int, 
 
     Args:
         targets: A dict for each image, as for torchvision's detectors: ``boxes`` with the corners (x1, y1, x2, y2), or
-            six numbers in 3D, ``labels``, and optionally ``iscrowd``.
+            six numbers in 3D, ``labels``, and optionally ``iscrowd``. ``BoundingBoxes`` are read in their format.
         predictions: A dict for each image, with ``boxes``, ``labels``, and ``scores`` from 0 to 1. The 100 highest
             scores of each class count. If another library has matched the detections, such as masks, give ``matched``
             in place of all boxes. It has a row for each detection and a column for each threshold, with 1 for right,

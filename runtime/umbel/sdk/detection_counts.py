@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from umbel.sdk.box_matching import Mask, match_pairs, measure_overlaps, rank_detections
-from umbel.sdk.metric_counts import as_numbers, input_error, not_finite
+from umbel.sdk.metric_counts import as_numbers, input_error
 from umbel.sdk.metric_kinds.base import Floats
 from umbel.sdk.metric_kinds.detection import COCO, COCO_THRESHOLDS, MAX_CLASSES, MeanAveragePrecision
 from umbel.sdk.metric_kinds.layouts import Integers
@@ -86,7 +86,7 @@ class _Entry:
             wanted = "one value per box" if count is None else f"({count}{columns or ','}), to match its {count} labels"
             raise self.error(f"has {key} of the shape {array.shape}; expected {wanted}")
         if not np.isfinite(rows).all():
-            raise not_finite(NAME)
+            raise self.error(f"has a value in {key} that is not finite; check the data and the model's weights")
         return rows
 
     def read_labels(self, classes: int) -> Integers:
@@ -97,8 +97,16 @@ class _Entry:
         return labels.astype(np.int64)
 
     def read_boxes(self, count: int) -> Floats:
+        """Returns the boxes' corners. torchvision's ``BoundingBoxes`` state their format."""
+        box_format = getattr(getattr(self._arrays.get("boxes"), "format", None), "name", "XYXY")
+        if box_format not in ("XYXY", "XYWH", "CXCYWH"):
+            raise self.error(f"has boxes in the format {box_format}; convert them to XYXY, or pass `matched`")
         boxes = self.read("boxes", count, widths=(4, 6))
         axes = boxes.shape[1] // 2
+        if box_format != "XYXY":
+            sides = boxes[:, axes:]
+            low = boxes[:, :axes] - (sides / 2 if box_format == "CXCYWH" else 0)
+            boxes = np.hstack([low, low + sides])
         if (boxes[:, axes:] < boxes[:, :axes]).any():
             raise self.error("has a box with a negative side; pass corners (x1, y1, x2, y2), not (x, y, width, height)")
         return boxes
@@ -113,12 +121,11 @@ def _match_image(target: _Entry, prediction: _Entry, kind: MeanAveragePrecision)
     scores = prediction.read("scores", len(labels))[:, 0]
     if ((scores < 0) | (scores > 1)).any():
         raise prediction.error("has a score outside 0 to 1; pass probabilities, such as the sigmoid of logits")
-    if "matched" in prediction:
-        return MatchedImage(
-            objects[~is_crowd], labels, scores, *_read_matches(prediction, labels, objects[~is_crowd], kind)
-        )
-    true_boxes = target.read_boxes(len(objects))
     order = rank_detections(labels, scores)
+    if "matched" in prediction:
+        right, ignored = _read_matches(prediction, labels, objects[~is_crowd], kind)
+        return MatchedImage(objects[~is_crowd], labels[order], scores[order], right[order], ignored[order])
+    true_boxes = target.read_boxes(len(objects))
     boxes = prediction.read_boxes(len(labels))[order]
     if len(boxes) and len(true_boxes) and boxes.shape[1] != true_boxes.shape[1]:
         raise prediction.error(f"has boxes of {boxes.shape[1]} numbers, but its target's have {true_boxes.shape[1]}")

@@ -4,6 +4,7 @@ import math
 import re
 from functools import partial
 from itertools import pairwise
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -142,6 +143,29 @@ def test_scores_may_be_a_list_of_tensors_with_gradients():
     assert measure([TARGET], [PREDICTION | {"scores": scores}])[1] == {"map": 1, "map50": 1}
 
 
+@pytest.mark.parametrize(("false_alarms", "wanted"), [(99, 0.01), (100, 0)])
+def test_only_a_hundred_matched_detections_count(false_alarms, wanted):
+    matched = [1] + [0] * false_alarms
+    prediction = {"labels": [0] * len(matched), "scores": [0.1] + [0.9] * false_alarms, "matched": matched}
+    assert metrics.mean_average_precision([TARGET], [prediction], num_classes=1, iou=0.5) == pytest.approx(wanted)
+
+
+class BoundingBoxes(list):
+    """Stands in for torchvision's class, whose import would change the later tests of transformers."""
+
+    def __init__(self, box, box_format):
+        super().__init__([box])
+        self.format = SimpleNamespace(name=box_format)
+
+
+@pytest.mark.parametrize(
+    ("box", "box_format"), [([4, 6, 24, 36], "XYXY"), ([4, 6, 20, 30], "XYWH"), ([14, 21, 20, 30], "CXCYWH")]
+)
+def test_boxes_are_read_in_their_stated_format(box, box_format):
+    stated, corners = {"boxes": BoundingBoxes(box, box_format)}, {"boxes": [[4, 6, 24, 36]]}
+    assert measure([TARGET | stated, TARGET | corners], [PREDICTION | corners, PREDICTION | stated])[1]["map"] == 1
+
+
 def test_boxes_in_three_dimensions():
     target = {"boxes": [[0, 0, 0, 4, 4, 10]], "labels": [0]}
     prediction = {"boxes": [[0, 0, 0, 4, 4, 3]], "labels": [0], "scores": [1.0]}  # an IoU of 0.3
@@ -154,9 +178,11 @@ def test_many_detections_still_fit_into_a_request():
     random = np.random.default_rng(0)
     labels, scores = np.repeat(np.arange(100), 3000), random.beta(0.3, 0.3, 300_000)
     is_right = random.random(300_000) < scores
-    target, prediction = {"labels": labels[is_right]}, {"labels": labels, "scores": scores}
-    _, measured = measure([target], [prediction | {"matched": np.tile(is_right[:, None], 10)}], 100)
-    message = to_message(make_job(3, measured), 1, measured)
+    arrays = {"labels": labels, "scores": scores, "matched": np.tile(is_right[:, None], 10)}
+    images = [slice(start, None, 30) for start in range(30)]  # each has 100 detections of each class
+    targets = [{"labels": labels[rows][is_right[rows]]} for rows in images]
+    _, measured = measure(targets, [{key: array[rows] for key, array in arrays.items()} for rows in images], 100)
+    message = to_message(make_job(3, measured), 30, measured)
     assert {cells.kind.partition(":")[0] for cells in message.pooled.values()} == {"mean_average_precision"}
     assert message.ByteSize() < 2_000_000 < frames.MAX_FRAME_BYTES
 
@@ -194,7 +220,9 @@ def test_counts_that_no_data_can_give_are_refused():
     [
         ({}, {"scores": [1.5]}, {}, "predictions[0] has a score outside 0 to 1"),
         ({}, {"scores": [-0.1]}, {}, "predictions[0] has a score outside 0 to 1"),
-        ({}, {"scores": [math.nan]}, {}, "not finite"),
+        ({}, {"scores": [math.nan]}, {}, "predictions[0] has a value in scores that is not finite"),
+        ({"boxes": [[0, 0, 1, math.nan]]}, {}, {}, "targets[0] has a value in boxes that is not finite"),
+        ({"boxes": BoundingBoxes([*BOX, 45], "XYWHR")}, {}, {}, "targets[0] has boxes in the format XYWHR"),
         ({"labels": [2]}, {}, {}, "targets[0] has a label that is not an integer from 0 to 1"),
         ({}, {"labels": [0.5]}, {}, "predictions[0] has a label that is not an integer"),
         ({"boxes": [[8, 8, 4, 4]]}, {}, {}, "targets[0] has a box with a negative side"),
