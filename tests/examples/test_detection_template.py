@@ -7,10 +7,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+import numpy as np
 import pytest
 import yaml
 from commands import umbel as command
 from detections import coco_map
+from PIL import Image
 
 import umbel
 
@@ -29,6 +31,11 @@ model = umbel.torch.load(script["model"], "run/best.safetensors").cpu().eval()
 with torch.no_grad():
     found = model([image for image, _ in images])
 print(json.dumps([[target for _, target in images], found], default=torch.Tensor.tolist))
+"""
+READ_SCAN = """
+import runpy, sys
+sys.argv = ["train.py", "--epochs", "0"]
+print(runpy.run_path("train.py")["read_image"]("scan.png").tolist())
 """
 
 
@@ -52,6 +59,15 @@ def test_it_learns_and_keeps_the_model_with_the_best_map(tmp_path: Path, monkeyp
     wanted = coco_map(*json.loads(predicted.stdout), 3)
     print(f"published {best['evaluate']}, pycocotools {wanted}")
     assert (best["evaluate"]["map"], best["evaluate"]["map50"]) == pytest.approx(wanted, abs=1e-3)
+
+
+def test_it_reads_sixteen_bit_images(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PYTHONPATH", f"{sys.prefix}/libraries", prepend=os.pathsep)
+    job = tmp_path / "shapes"
+    command("new", job, "--template", "detection")
+    Image.fromarray(np.array([[0, 13107, 65535]], np.uint16)).save(job / "scan.png")
+    read = subprocess.run([sys.executable, "-c", READ_SCAN], cwd=job, check=True, stdout=subprocess.PIPE)
+    np.testing.assert_allclose(json.loads(read.stdout), [[[0, 0.2, 1]]] * 3, rtol=1e-6)
 
 
 def test_the_pages_matches() -> None:

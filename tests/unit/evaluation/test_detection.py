@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 
 from umbel import metrics
 from umbel.sdk.api import Unsuitable
+from umbel.sdk.metric_kinds.registry import get_kind
 from umbel.sdk.metric_rules import MetricRules
 from umbel.sdk.pooled import Pooled
 from umbel.wire import frames
@@ -68,6 +69,11 @@ def test_the_false_alarms_of_a_silo_without_objects_count_and_only_three_digits_
     wanted = coco_map(targets, PREDICTIONS, 3)
     assert results.get("metrics", results.get("evaluate")) == {"map": round(wanted[0], 3), "map50": round(wanted[1], 3)}
     assert (results["pooled"], released.warnings) == ({"map": {}, "map50": {}}, {})
+
+
+def test_the_pooled_value_prints_as_a_plain_number():
+    metric = measure([TARGET], [PREDICTION])[1]["map"]
+    assert repr(get_kind(metric.kind).value(metric.cells)) == "1.0"
 
 
 def test_a_map_of_only_some_images_is_withheld():

@@ -143,7 +143,7 @@ class MeanAveragePrecision(MetricKind):
 
     def value(self, sums: Sums) -> float:
         cells = SparseCounts(sums, self._offset)
-        classes = np.count_nonzero(self._count_objects(cells))
+        classes = int(np.count_nonzero(self._count_objects(cells)))
         return self._sum_precisions(cells) / (classes * len(self.thresholds) * len(RECALLS)) if classes else math.nan
 
     def has_rare_class(self, sums: Sums, min_count: int) -> bool:
