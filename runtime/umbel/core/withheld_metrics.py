@@ -19,7 +19,7 @@ from umbel.sdk.pooled import TOO_LARGE
 
 # Only a change to the job's code fixes these, so every job warns about them.
 CODE_FAULTS = {
-    TOO_LARGE: "a silo's counts exceed the size limit; round the scores, or use fewer classes, subgroups or metrics",
+    TOO_LARGE: "a silo's counts exceed the size limit; use fewer metrics, subgroup levels or classes",
     INCONSISTENT: "the silos differ in its function, its arguments or their number of labels; measure it alike",
     LACKS_SILO: "a silo has no value for it, or one that is not finite; let every silo report it",
     LACKS_EXAMPLES: "it covers only some of the reported examples; measure all metrics on the same examples",

@@ -13,7 +13,8 @@ from typing import Any, NamedTuple
 
 from umbel.common.contracts.failure_codes import MEAN_DROPS_VALUES, METRIC_NOT_A_NUMBER, METRIC_NOT_POOLED, FailureCode
 from umbel.errors import UmbelError
-from umbel.sdk.metric_kinds.registry import get_layout
+from umbel.sdk.metric_kinds.detection import MAX_SENT_CELLS, MeanAveragePrecision
+from umbel.sdk.metric_kinds.registry import get_kind, get_layout
 from umbel.sdk.plain_numbers import find_plain
 from umbel.sdk.pooled import MEAN, TOO_LARGE, Pooled
 
@@ -184,9 +185,9 @@ def valid_metrics(
     for name, value in metrics.items():
         remarks += _of_pooled(name, value) if isinstance(value, Pooled) else _beyond(name, value, ranges.get(name))
     for name in _too_large(metrics):
-        metrics[name] = Pooled.empty(TOO_LARGE)
         text = f"metric {name} does not count, because the pooled metrics have more than {MOST_CELLS:,} counts together"
-        remarks.append(Remark(f"{name} too large", f"{text}; round the scores, or measure fewer classes or subgroups"))
+        remarks.append(Remark(f"{name} too large", f"{text}; {_suggest_fewer_cells(metrics)}"))
+        metrics[name] = Pooled.empty(TOO_LARGE)
     return metrics, remarks
 
 
@@ -221,6 +222,17 @@ def _too_large(metrics: Mapping[str, float]) -> list[str]:
     sizes = sorted((_count_cells(value), name) for name, value in metrics.items() if isinstance(value, Pooled))
     totals = accumulate(size for size, _ in sizes)
     return [name for (_, name), total in zip(sizes, totals, strict=True) if total > MOST_CELLS]
+
+
+def _suggest_fewer_cells(metrics: Mapping[str, float]) -> str:
+    """Returns what would shrink the largest metric. Rounding shrinks neither its subgroups' masks nor a mAP much."""
+    largest = max((value for value in metrics.values() if isinstance(value, Pooled)), key=_count_cells)
+    if levels := sum(map(len, largest.subgroups.values())):
+        each = (_count_cells(largest) - len(largest.cells)) // levels
+        return f"a subgroup level takes about {each:,} per metric, so merge levels, or give each metric its own job"
+    if isinstance(get_kind(largest.kind), MeanAveragePrecision):
+        return f"report at most {MOST_CELLS // MAX_SENT_CELLS} mAPs"
+    return "round the scores, or measure fewer classes or metrics"
 
 
 @lru_cache(maxsize=64)  # a simulation asks for each of its clients

@@ -17,6 +17,7 @@ from umbel.sdk.api import Unsuitable
 from umbel.sdk.metric_kinds.registry import get_kind
 from umbel.sdk.metric_rules import MetricRules
 from umbel.sdk.pooled import Pooled
+from umbel.sdk.reported_metrics import valid_metrics
 from umbel.wire import frames
 
 from .releasing import make_job, release, to_message
@@ -110,6 +111,20 @@ def test_subgroups():
     released = release(silos, masks="Quorum", results={"subgroups": {"g": ["left", "right"]}})
     values = [row["metrics"]["m"]["value"] for row in released.record.subgroups["g"]["rows"]]
     assert values == pytest.approx([coco_map(TARGETS[n::2], PREDICTIONS[n::2], 3)[1] for n in (0, 1)], abs=1e-3)
+
+
+def test_the_remedies_for_too_many_subgroups_work():
+    images = make_images(0, 40, 20)
+
+    def list_remarks(levels, **thresholds):
+        groups = {"age": np.arange(40) % levels}
+        by_age = partial(metrics.by_subgroup, metrics.mean_average_precision, *images, groups=groups, num_classes=20)
+        measured = {name: by_age(iou=iou) for name, iou in thresholds.items()}
+        return [remark.text for remark in valid_metrics(measured, dict.fromkeys(measured, (0, 1)), "evaluate")[1]]
+
+    (remark,) = list_remarks(5, map=None, map50=0.5)
+    assert remark.endswith("so merge levels, or give each metric its own job")
+    assert list_remarks(4, map=None, map50=0.5) == list_remarks(8, map=None) == []
 
 
 def test_totals_of_single_images_have_the_same_counts():
