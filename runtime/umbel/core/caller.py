@@ -340,7 +340,7 @@ class Caller(ABC):
     def check_metrics(self, silo: str, method: str, returned: object) -> dict[str, float]:
         """Returns the metrics that may be sent, and shows notices about the others. Raises WrongResult."""
         rules = self.job.metric_rules
-        pooled_only = () if silo == rules.lone_test_silo else rules.pooled_only
+        pooled_only = rules.list_pooled_only(silo)
         if rules.strategy_scalars and method.startswith("fit"):
             pooled_only = [name for name in pooled_only if name not in rules.strategy_scalars]
         metrics, remarks = reported_metrics.valid_metrics(returned, self.job.ranges, method, pooled_only)

@@ -8,7 +8,7 @@ from umbel.common.contracts.failure_codes import METRIC_WITHOUT_NOISE
 from umbel.common.contracts.subgroup_levels import MISSING, Subgroups
 from umbel.sdk.api import Unsuitable, WrongResult
 from umbel.sdk.metric_kinds.registry import find_kind
-from umbel.sdk.plain_numbers import find_lone_test_silo, list_pooled_only
+from umbel.sdk.plain_numbers import find_lone_test_silo, list_pooled_only, select_metrics_of_classes
 from umbel.sdk.pooled import TOO_LARGE, Pooled
 
 if TYPE_CHECKING:  # a client starts without pydantic
@@ -24,7 +24,8 @@ class MetricRules:
     Attributes:
         pooled_only: The metrics that the job does not declare as means.
         strategy_scalars: The names of the values that the strategy needs with each update. They are not published.
-        lone_test_silo: The silo to which ``pooled_only`` does not apply, if the rules serve several silos.
+        lone_test_silo: The job's only test silo, if the rules serve several silos.
+        is_lone_test_silo: Whether the rules serve only that silo.
         is_earlier_job: Whether the job began before 0.12.
     """
 
@@ -34,6 +35,7 @@ class MetricRules:
     pooled_only: Sequence[str] = ()
     strategy_scalars: Sequence[str] = ()
     lone_test_silo: str | None = None
+    is_lone_test_silo: bool = False
     is_earlier_job: bool = False
 
     @classmethod
@@ -50,6 +52,11 @@ class MetricRules:
             lone_test_silo=find_lone_test_silo(job),
             is_earlier_job=not has_rules_of(job, "0.12"),
         )
+
+    def list_pooled_only(self, silo: str) -> Sequence[str]:
+        """Returns the metrics that this silo may not report as plain numbers."""
+        is_lone = self.is_lone_test_silo or silo == self.lone_test_silo
+        return select_metrics_of_classes(self.pooled_only) if is_lone else self.pooled_only
 
     def apply(self, examples: int, metrics: dict[str, float]) -> dict[str, float]:
         """Returns the metrics as they may be sent.

@@ -27,7 +27,7 @@ from umbel.manifest.fields.rounds import LOSS
 from umbel.manifest.traits import Trait
 from umbel.privacy import counts
 from umbel.sdk.data_names import NO_NAMES, DataNames, listed, names_in, names_of_file
-from umbel.sdk.plain_numbers import find_lone_test_silo, list_pooled_only
+from umbel.sdk.plain_numbers import find_lone_test_silo, list_pooled_only, select_metrics_of_classes
 from umbel.server import initial_process
 from umbel.server.storage import model_files, model_uri, shards
 from umbel.sizing.job import PROCESS_BYTES
@@ -458,9 +458,10 @@ def training_of(job: FederatedJob, file: LoadedModel | None = None) -> dict[str,
 
 def _describe_evaluation_job(job: FederatedJob) -> dict[str, Any]:
     spec = job.spec
+    pooled_only = list_pooled_only(job)
     return {
         "metrics": [LOSS, *(metric.name for metric in spec.metrics)],
-        "pooled_only": [] if find_lone_test_silo(job) else list_pooled_only(job),
+        "pooled_only": select_metrics_of_classes(pooled_only) if find_lone_test_silo(job) else pooled_only,
         "subgroups": dict(spec.results.subgroups or {}),
         "has_initial_file": spec.model.initial.from_ == "Checkpoint",
         "has_output": bool(spec.model.output.uri),

@@ -17,6 +17,7 @@ from umbel.common.contracts.protocol_features import (
     EXAMPLE_PRIVACY,
     FREE_REPEATS,
     HOLDS_UPDATES,
+    LONE_TEST_SILO,
     RULES_OF_0_12,
     SECRET_SEEDS,
 )
@@ -27,7 +28,7 @@ from umbel.manifest.migration import has_rules_of
 from umbel.manifest.resolve import accepts_partial_updates
 from umbel.privacy.terms import noise_of
 from umbel.rounds import actions as do
-from umbel.sdk.plain_numbers import list_pooled_only
+from umbel.sdk.plain_numbers import find_lone_test_silo
 from umbel.secure_aggregation import scaling_rule
 from umbel.secure_aggregation.server_side import aggregation_of
 from umbel.tensors import codecs
@@ -167,14 +168,15 @@ def welcome(
         features: The features in the client's Hello.
     """
     down, up = layouts
-    pooled_only = list_pooled_only(job, silo)
     metrics = [
-        pb.Metric(name=m.name, min=m.min, max=m.max, pooled_only=m.name in pooled_only, direction=m.evident_direction)
+        pb.Metric(name=m.name, min=m.min, max=m.max, pooled_only=not m.is_mean, direction=m.evident_direction)
         for m in job.spec.metrics
     ]
     announced = [*privacy_features(job), *([ENCRYPTED_SPOOL] if job.spec.server.spool else [])]
     if has_rules_of(job, "0.12"):
         announced.append(RULES_OF_0_12)
+    if silo == find_lone_test_silo(job):
+        announced.append(LONE_TEST_SILO)
     noise = noise_of(job)
     return pb.ServerMessage(
         welcome=pb.Welcome(

@@ -51,7 +51,8 @@ class Batched(OneByOne):
 
 class Tested(OneByOne):
     def evaluate(self, parameters, ctx):
-        return umbel.Evaluation(40, {"loss": 1.0, **({"map": 0.25} if ctx.silo.startswith("test") else {})})
+        own = {ctx.config.get("name", "map"): 0.25} if ctx.silo.startswith("test") else {}
+        return umbel.Evaluation(40, {"loss": 1.0, **own})
 
 class Dictation(OneByOne):
     def evaluate(self, parameters, ctx):  # two words are invented on a silent clip
@@ -105,6 +106,16 @@ def test_only_a_lone_test_silo_may_report_a_plain_map(test_silos: int, code: str
     assert run.code == code
     if not code:
         assert history(RunDirectory.open(run.path))[0]["bySilo"]["test-0"]["metrics"]["map"] == 0.25
+
+
+@pytest.mark.parametrize(
+    ("name", "code"), [("auc", METRIC_NOT_POOLED.name), ("recall_plain", METRIC_NOT_POOLED.name), ("indices", "")]
+)
+def test_a_lone_test_silo_may_not_report_a_plain_metric_of_classes(name: str, code: str) -> None:
+    silos = [{"name": "test", "dataset": "d", "role": "Evaluate"}]
+    settings = {"rounds": 0, "silos": silos, "metrics": [{"name": name}], "results": {"bySilo": True}}
+    run = umbel.simulate(umbel.Job("screening_clients:tested", config={"name": name}, **settings), quiet=True)
+    assert run.code == code
 
 
 @pytest.mark.parametrize(("is_new", "code"), [(True, MEAN_DROPS_VALUES.name), (False, "")])

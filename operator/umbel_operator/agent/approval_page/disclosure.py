@@ -33,7 +33,8 @@ CALIBRATION = (
 PARTIAL_METRICS = (
     "If some rows lack a value for a metric, the hub promises to withhold it, or to publish only its rounded value "
     "and interval. The hub's server can still subtract the sums of two metrics, which can reveal the outcomes of those "
-    "rows. A plain number, such as the result of np.nanmean, does not show that rows lack a value."
+    "rows. A plain number, such as the result of np.nanmean, does not show that rows lack a value. Nor does it show a "
+    "rare class, so it is published even if it rests on one patient's outcome."
 )
 OWN_VALUES = "The hub's server sees this silo's own values."
 # For each unit: what is protected, and what the two neighboring datasets differ in.

@@ -18,6 +18,7 @@ from umbel.common.contracts.protocol_features import (
     INITIAL_VALIDATION,
     KEEPS_FILES,
     LEAVING,
+    LONE_TEST_SILO,
     MODEL_DIFFERENCES,
     RULES_OF_0_12,
 )
@@ -114,6 +115,7 @@ def job(welcome: pb.Welcome) -> JoinedJob:
             has_noise=bool(welcome.noise_json),
             subgroups=subgroups(welcome),
             pooled_only=pooled_only,
+            is_lone_test_silo=LONE_TEST_SILO in welcome.features,
             is_earlier_job=RULES_OF_0_12 not in welcome.features,
             # Welcome lists a value that the strategy needs a second time, if it is a metric too.
             strategy_scalars=[m.name for m in welcome.metrics if m.name in pooled_only and not m.pooled_only],

@@ -62,6 +62,8 @@ CONCORDANCE_VARIANCE: Final = "concordance-variance"
 SECRET_SEEDS: Final = "secret-seeds"
 # Since 0.12.0. The job began under 0.12 or later, so the checks of scripts and metrics in that release may fail it.
 RULES_OF_0_12: Final = "rules-of-0.12"
+# Since 0.12.0. The client's silo is the job's only test silo; see `umbel.sdk.plain_numbers`.
+LONE_TEST_SILO: Final = "lone-test-silo"
 
 # ---- In both
 

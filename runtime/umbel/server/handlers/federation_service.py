@@ -14,7 +14,7 @@ from umbel.common.contracts.failure_report import CODE, Failure
 from umbel.job import FederatedJob
 from umbel.manifest.fields.config import Settings
 from umbel.rounds import events as ev
-from umbel.sdk.plain_numbers import find_lone_test_silo, find_plain, list_pooled_only
+from umbel.sdk.plain_numbers import find_lone_test_silo, find_plain, list_pooled_only, select_metrics_of_classes
 from umbel.server import messages
 from umbel.server.engine_driver import EngineDriver
 from umbel.server.handlers.member_check import MemberCheck
@@ -126,7 +126,9 @@ class FederationService:
         self._members.check(silo, report.job_uid, "PutEvaluation")
         self._traffic.requests["PutEvaluation", "OK"] += 1
         metrics = metrics_of(report, self._metrics)
-        if not report.means_checked and silo != self._lone_test_silo and find_plain(metrics, self._pooled_only):
+        is_lone = silo == self._lone_test_silo
+        pooled_only = select_metrics_of_classes(self._pooled_only) if is_lone else self._pooled_only
+        if not report.means_checked and find_plain(metrics, pooled_only):
             return self._refuse_plain_metric(silo, report)
         event = ev.EvaluationArrived(
             silo,
