@@ -34,7 +34,7 @@ from umbel.sdk.call import Call
 from umbel.sdk.call_report import CallReport
 from umbel.sdk.context import Context, call_of
 from umbel.sdk.gradient_additions import GradientAdditions
-from umbel.sdk.reported_metrics import Remark
+from umbel.sdk.reported_metrics import Remark, ScriptMetrics, WithRemarks
 from umbel.sdk.seeding import Seeds, derive_secret, seed_each, seeds_of
 from umbel.sdk.step_counter import StepCounter
 
@@ -340,7 +340,8 @@ class Caller(ABC):
     def check_metrics(self, silo: str, method: str, returned: object) -> dict[str, float]:
         """Returns the metrics that may be sent, and shows notices about the others. Raises WrongResult."""
         rules = self.job.metric_rules
-        pooled_only = rules.list_pooled_only(silo)
+        may_be_averaged = isinstance(returned, WithRemarks | ScriptMetrics) and returned.may_be_averaged
+        pooled_only = rules.pooled_only if may_be_averaged else rules.list_pooled_only(silo)
         if rules.strategy_scalars and method.startswith("fit"):
             pooled_only = [name for name in pooled_only if name not in rules.strategy_scalars]
         metrics, remarks = reported_metrics.valid_metrics(returned, self.job.ranges, method, pooled_only)

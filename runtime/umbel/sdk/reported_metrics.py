@@ -59,10 +59,12 @@ class WithRemarks(dict[str, Any]):
     Attributes:
         remarks: Notices, which stay in the silo.
         means: The names that the user's code declares as means over examples.
+        may_be_averaged: Whether a trainer may have averaged the plain numbers over batches, datasets or ranks.
     """
 
     remarks: tuple[Remark, ...] = ()
     means: Collection[str] = ()
+    may_be_averaged = False
 
 
 class ScriptMetrics(dict[str, float]):
@@ -70,9 +72,11 @@ class ScriptMetrics(dict[str, float]):
 
     Attributes:
         has_final_names: Prefixes such as ``test_`` are resolved already, so no name stands for another one.
+        may_be_averaged: As for `WithRemarks`.
     """
 
     has_final_names = False
+    may_be_averaged = False
 
 
 def name_source(method: str, returned: object) -> str:

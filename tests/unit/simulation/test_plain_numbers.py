@@ -147,3 +147,42 @@ def test_differential_privacy_averages_only_declared_means(unit: str, metric: di
             umbel.Job("client:app", rounds=1, metrics=[metric], privacy=privacy)
     else:
         umbel.Job("client:app", rounds=1, metrics=[metric], privacy=privacy)
+
+
+LIGHTNING = """
+import lightning, torch, umbel
+from umbel import script
+
+class Net(lightning.LightningModule):
+    def __init__(self):
+        super().__init__()
+        self.layer = torch.nn.Linear(1, 1)
+
+    def training_step(self, batch):
+        return self.layer(batch).mean()
+
+    def validation_step(self, batch):
+        self.log("val_worst", batch.max())  # Lightning averages the batches' maxima
+
+    def configure_optimizers(self):
+        return torch.optim.SGD(self.parameters(), lr=0.1)
+
+def trainer():
+    return lightning.Trainer(max_epochs=1, logger=False, enable_checkpointing=False, accelerator="cpu")
+
+loader = torch.utils.data.DataLoader(torch.arange(20.0)[:, None], 10)
+if __name__ == "__main__":
+    script.attach(trainer()).fit(Net(), loader, loader)
+else:
+    app = umbel.lightning.federate(Net, trainer, lambda: (loader, loader))
+"""
+
+
+@pytest.mark.frameworks
+@pytest.mark.filterwarnings("ignore")  # Lightning's own warnings
+@pytest.mark.parametrize("app", [{"client": "averaging:app"}, {"script": "averaging.py"}], ids=str)
+def test_a_lone_test_silo_may_not_report_a_trainers_average(app: dict[str, str]) -> None:
+    Path("averaging.py").write_text(LIGHTNING)
+    silos = [{"name": "test", "dataset": "d", "role": "Evaluate"}]
+    job = umbel.Job(**app, rounds=0, silos=silos, metrics=[{"name": "worst"}], results={"bySilo": True})
+    assert umbel.simulate(job, quiet=True).code == METRIC_NOT_POOLED.name

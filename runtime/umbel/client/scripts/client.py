@@ -46,7 +46,7 @@ from umbel.script.weights import digest_of
 from umbel.sdk.api import Client, Done, DoneAfterLateReport, Evaluation, Unsuitable, Unsupported, Update
 from umbel.sdk.call import ScriptJob
 from umbel.sdk.context import Context, call_of, changed
-from umbel.sdk.reported_metrics import Remark
+from umbel.sdk.reported_metrics import Remark, ScriptMetrics
 from umbel.sdk.step_counter import StepCounter
 from umbel.tensors.frozen import describe_sent
 from umbel.tensors.layout import is_float, matches
@@ -182,6 +182,8 @@ class ScriptClient(Client):
         self._pending_remarks += call_of(ctx).report.remarks
         if not isinstance(evaluated, Validated):
             raise Done("the script does not validate this model")
+        if isinstance(evaluated.metrics, ScriptMetrics) and self._process:
+            evaluated.metrics.may_be_averaged = self._process.started.has_trainer
         return Evaluation(*evaluated)
 
     def probe(self, parameters: dict[str, Any], ctx: Context) -> float:

@@ -75,10 +75,9 @@ FILE_NOT_IN_IMAGE: Final = _define(
 
 METRIC_NOT_POOLED: Final = _define(
     "MetricNotPooled",
-    "a metric is a plain number, and its mean over the silos need not be its value on the pooled data",
-    "compute it with its function in umbel.metrics, such as f1, auc, dice, mean_average_precision for a detector, "
-    "ratio for a word error rate, or bleu (in Keras, inside umbel.keras.ComputeMetrics); mean: true in spec.metrics "
-    "only declares a mean over examples, which none of these is",
+    "a metric is a plain number, and its mean over silos or batches need not be its value on all data",
+    "use umbel.metrics, such as f1, auc, mean_average_precision, bleu or ratio for an error rate (in Keras, inside "
+    "umbel.keras.ComputeMetrics); mean: true is only for a mean over examples",
 )
 MEAN_DROPS_VALUES: Final = _define(
     "MeanDropsValues",

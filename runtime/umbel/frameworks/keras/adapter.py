@@ -290,9 +290,10 @@ class KerasAdapter(Adapter, ModelBuilder):
             adapted = {layer.unpooled for layer in before if not np.array_equal(layer.values(), before[layer])}
             self._holder.unpooled |= adapted
         named = metrics_by_name(measured)
-        if adapted and isinstance(named, Mapping):
+        if isinstance(named, Mapping):
             measured = WithRemarks(named)
-            measured.remarks = (IN_EVALUATE,)
+            measured.remarks = (IN_EVALUATE,) if adapted else ()
+            measured.may_be_averaged = True
         return measured
 
     def _get_model(self, ctx: Context) -> Any:

@@ -212,6 +212,7 @@ class LightningAdapter(TrainerAdapter):
         sums, remarks = add_up_pooled(pooled)
         metrics = WithRemarks(logged | sums)
         metrics.remarks = (*sorted(notices), *remarks)
+        metrics.may_be_averaged = True
         return metrics
 
     def _held_out_count(self, batches: Loader) -> int:
