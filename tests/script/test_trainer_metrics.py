@@ -175,12 +175,19 @@ def test_ranks_whose_own_counts_are_equal_are_added() -> None:
     ("key", "average", "codes"),
     [("val_accuracy", "macro", ["AccuracyIsMacroAverage"]), ("val_accuracy", "micro", []), ("val_other", "macro", [])],
 )
-def test_a_macro_average_is_not_published_as_the_accuracy(key: str, average: str, codes: list[str]) -> None:
+@pytest.mark.parametrize("form", ["object", "call", "compute"])
+def test_a_macro_average_is_not_published_as_the_accuracy(key: str, average: str, codes: list[str], form: str) -> None:
     from torchmetrics.classification import MulticlassAccuracy
 
-    module = SimpleNamespace(log=lambda *_: None)
+    accuracy = MulticlassAccuracy(3, average=average)
+    module = torch.nn.ModuleList([accuracy, MulticlassAccuracy(3, average="macro")])
+    module.log, compute = lambda *_: None, accuracy.compute
     with capture_pooled_metrics(module) as captured:
-        module.log(key, MulticlassAccuracy(3, average=average))
+        module[1](Y, Y)  # it is not logged, although it has the same value
+        of_batch = accuracy(Y, Y)
+        module.log(key, {"object": accuracy, "call": of_batch, "compute": accuracy.compute()}[form])
+        assert copy.deepcopy(accuracy).compute() == 1
+    assert accuracy.compute is compute
     sums, remarks = add_up_pooled(captured)
     returned = WithRemarks({key: 0.688} | sums)
     returned.remarks = tuple(remarks)
