@@ -127,7 +127,9 @@ class ScriptClient(Client):
         started = self._started or self._ensure_process(ctx).started
         job = call_of(ctx).job
         if job is not None:
-            check_model(started, job, {tensor.name: tuple(tensor.shape) for tensor in job.model.tensors})
+            shapes = started.model.shapes
+            private = {name: shape for name, shape in shapes.items() if matches(name, job.local_parameters)}
+            check_model(started, job, private | {tensor.name: tuple(tensor.shape) for tensor in job.model.tensors})
             call_of(ctx).report.remarks = self._pending_remarks  # so that they are shown before round 1
             self._remark_on_sent_frozen(started, ctx)
         return started.examples

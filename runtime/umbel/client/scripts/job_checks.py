@@ -41,13 +41,14 @@ def check_model(started: LoopReached, job: ScriptJob, shapes: Mapping[str, tuple
     """Checks that the script's model has the layout and the frozen weights of the job's model.
 
     Args:
-        shapes: Those of the job's shared tensors. A private tensor may have any shape.
+        shapes: Those of the job's shared and private tensors. The script's private ones may have any other shape.
 
     Raises:
         OtherModel: The models differ.
     """
     _check_send_frozen(started, job)
-    private = {name: shape for name, shape in started.model.shapes.items() if matches(name, job.local_parameters)}
+    own = started.model.shapes
+    private = {name: own[name] for name in shapes if name in own and matches(name, job.local_parameters)}
     _check_layout(started, {**shapes, **private})
     _check_frozen(started, dict(job.model.frozen))
 
