@@ -23,9 +23,9 @@ class Steps(NamedTuple):
     planned: int
 
 
-def make_client(reference: str, folder: Path, state: Path) -> Any:
+def make_client(reference: str, folder: Path, state: Path, **setup: Any) -> Any:
     """Returns the client of a real silo for the script in ``folder``."""
-    return load_code(reference, [str(folder)]).join_silo(SiloSetup("a", state)).client
+    return load_code(reference, [str(folder)]).join_silo(SiloSetup("a", state, **setup)).client
 
 
 class Alone:

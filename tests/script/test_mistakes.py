@@ -255,7 +255,7 @@ from umbel.client.environment import gpus
 gpus.visible_gpus = lambda: 1  # no machine of the tests has one
 raise RuntimeError("invalid device ordinal")
 """)
-    silo.client.gpu_ranks = 2
+    silo.client = make_client("train.py", silo.folder, silo.folder, gpu_ranks=2)
     with pytest.raises(Unsuitable, match="2 ranks need one GPU each"):
         silo.train()
 

@@ -104,5 +104,8 @@ def test_only_a_job_with_a_seed_can_be_repeated(tmp_path: Path, code: str) -> No
     simulated = umbel.simulate(tmp_path / "job.yaml", out=tmp_path / "simulated", quiet=True).model["noise"]
     public = umbel.run(write_job(tmp_path, code, seed=0), out=tmp_path / "public", quiet=True).model["noise"]
     assert np.all(secret != public)
+    assert np.all(secret != simulated)
+    if "app =" not in code:  # without a seed, each simulated script has numbers of its own
+        simulated = umbel.simulate(tmp_path / "job.yaml", out=tmp_path / "seeded", quiet=True).model["noise"]
     assert np.array_equal(simulated, public)
     assert [is_repeatable(tmp_path / name) for name in ("secret", "simulated", "public")] == [False, True, True]
