@@ -1,6 +1,5 @@
 """Checks the input of `umbel.metrics.bleu`, and has sacrebleu count its n-grams."""
 
-import math
 from collections.abc import Collection, Mapping
 from itertools import zip_longest
 from typing import Any
@@ -35,9 +34,9 @@ def measure_bleu(references: Any, outputs: Any, tokenize: str) -> Pooled:
 
 
 def _list_references(texts: Any) -> list[Any]:
-    """Returns one example's references, without the None or NaN that pads a table."""
+    """Returns one example's references, without the None, NaN or NA that pads a table."""
     listed = texts if _is_list(texts) else [texts]
-    return [text for text in listed if not (text is None or (isinstance(text, float) and math.isnan(text)))]
+    return [text for text in listed if isinstance(text, str) or str(text) not in ("None", "nan", "<NA>")]
 
 
 def _is_list(values: object) -> bool:

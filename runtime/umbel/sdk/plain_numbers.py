@@ -20,9 +20,10 @@ if TYPE_CHECKING:  # a client starts without pydantic
 
 METRIC_OF_CLASSES = re.compile(
     r"(?<![a-z])(auc|(roc|pr)auc|aucroc|auroc|auprc?|precision|recall|sens(itivity)?|spec(ificity)?|[pn]pv|[tf][pn]r|f1"
-    r"|f1score|dice|m?iou|jaccard|concordance|c_?index)(?![a-z])",
+    r"|f1score|dice|m?iou|jaccard|concordance|c_?index|aucpr|balanced_?acc(uracy)?|mcc|dsc)(?![a-z])",
     re.IGNORECASE,
 )
+CAMEL_HUMP = re.compile(r"(?<=[a-z])(?=[A-Z])")
 
 
 def find_lone_test_silo(job: FederatedJob) -> str | None:
@@ -38,7 +39,7 @@ def list_pooled_only(job: FederatedJob) -> list[str]:
 
 def select_metrics_of_classes(names: Collection[str]) -> list[str]:
     """Returns the names, such as ``val_auc``, that even a job's only test silo has to take from `umbel.metrics`."""
-    return [name for name in names if METRIC_OF_CLASSES.search(name)]
+    return [name for name in names if any(map(METRIC_OF_CLASSES.search, (name, CAMEL_HUMP.sub("_", name))))]
 
 
 def find_plain(metrics: Mapping[str, float], pooled_only: Collection[str]) -> list[str]:

@@ -64,7 +64,7 @@ def _as_rows(values: Any) -> Any:
     )
     first = next(iter(values), None) if is_list else None
     if isinstance(first, list | tuple | np.ndarray) and _has_items(first):  # several references for one text
-        first = first[0]
+        first = next((text for text in first if isinstance(text, str)), first[0])  # a table may pad them
     return np.fromiter(values, object, len(values)) if isinstance(first, str | Mapping) else as_numbers(NAME, values)
 
 

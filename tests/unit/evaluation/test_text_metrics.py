@@ -127,6 +127,12 @@ def test_bleu_reads_the_rows_of_a_padded_table(as_table):
     assert metrics.by_subgroup(metrics.bleu, as_table(rows), outputs, groups={"g": ["a", "b"]}) == pytest.approx(wanted)
 
 
+def test_padding_may_come_first_and_be_that_of_pandas():
+    rows, outputs = [[pd.NA, "take one tablet a day"], ["after meals take one", None]], ["take a tablet a day", "after"]
+    wanted = sacrebleu.corpus_bleu(outputs, [["take one tablet a day", "after meals take one"]]).score
+    assert metrics.by_subgroup(metrics.bleu, rows, outputs, groups={"g": ["a", "b"]}) == pytest.approx(wanted)
+
+
 def test_subgroups_read_the_rows_of_a_table_of_numbers():
     table = pd.DataFrame({"errors": [1, 0, 2], "words": [4, 8, 2], "g": ["a", "a", "b"]})
     rate = metrics.by_subgroup(metrics.ratio, table[["errors"]], table[["words"]], groups=table[["g"]])

@@ -10,6 +10,7 @@ import umbel
 from umbel.common.contracts.failure_codes import MEAN_DROPS_VALUES, METRIC_NOT_POOLED
 from umbel.errors import UmbelError
 from umbel.runner.directory import RunDirectory
+from umbel.sdk.plain_numbers import select_metrics_of_classes
 
 from .histories import history
 
@@ -116,6 +117,11 @@ def test_a_lone_test_silo_may_not_report_a_plain_metric_of_classes(name: str, co
     settings = {"rounds": 0, "silos": silos, "metrics": [{"name": name}], "results": {"bySilo": True}}
     run = umbel.simulate(umbel.Job("screening_clients:tested", config={"name": name}, **settings), quiet=True)
     assert run.code == code
+
+
+def test_metrics_of_classes_are_recognized_in_their_usual_spellings() -> None:
+    names = ["valAUC", "macroF1", "aucpr", "balanced_accuracy", "mcc", "dsc", "mIoU"]
+    assert select_metrics_of_classes([*names, "rmse", "sauce"]) == names
 
 
 @pytest.mark.parametrize(("is_new", "code"), [(True, MEAN_DROPS_VALUES.name), (False, "")])
