@@ -3,6 +3,7 @@
 import gzip
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import numpy as np
@@ -15,9 +16,9 @@ from sklearn.pipeline import make_pipeline
 from sklearn.utils.class_weight import compute_class_weight
 
 from umbel.client.scripts.data_checks import check_data
-from umbel.script.checkpoint import KeptObjects
+from umbel.script.checkpoint import KeptObjects, LoopPosition
 from umbel.script.made_objects import SCALERS, MadeObjects
-from umbel.script.messages import ClassFolder, DataUse
+from umbel.script.messages import ClassFolder, DataUse, ScriptTask
 from umbel.sdk.api import WrongResult
 
 NOTHING = DataUse()
@@ -200,6 +201,20 @@ def test_a_missing_value_of_one_column_shifts_the_next_of_a_one_hot_encoder() ->
     fit = preprocessing.OneHotEncoder
     assert compare_fits(lambda rows: fit().fit(rows), [["a", "x"]], [["a", "x"], ["b", "x"]]) == "EncoderDiffers"
     assert compare_fits(lambda rows: fit().fit(rows), [["a", "x"]], [["a", "x"], ["a", "y"]]) == ""
+
+
+def test_a_scaler_with_another_number_of_columns_differs() -> None:
+    assert compare_fits(preprocessing.minmax_scale, ROWS, ROWS[:, :1]) == "ScalerDiffers"
+
+
+def test_the_steps_of_a_kept_pipeline_are_restored(tmp_path: Path) -> None:
+    link: Any = SimpleNamespace(
+        rank=0, ranks=1, task=ScriptTask("train"), gather=lambda it: [it], checkpoints=tmp_path / "all"
+    )
+    trained, restarted = with_classifier().fit(ROWS, ROWS[:, 0] > 1), with_classifier()
+    KeptObjects([trained]).saver(LoopPosition(0, 0), link, tmp_path)()
+    KeptObjects([restarted]).restore(tmp_path, link)
+    assert restarted.predict_proba(ROWS).tolist() == trained.predict_proba(ROWS).tolist()
 
 
 def test_the_encoders_inside_scikit_learn_do_not_count() -> None:

@@ -22,7 +22,13 @@ Ending = Callable[[torch.nn.Module, dict[int, torch.nn.Module]], list[Any]]  # r
 
 
 def play(
-    folder: Path, ending: Ending, *, reports: bool = True, exchanges: bool = False, **task: Any
+    folder: Path,
+    ending: Ending,
+    *,
+    reports: bool = True,
+    exchanges: bool = False,
+    runs_module_last: bool = False,
+    **task: Any,
 ) -> tuple[LoopSilo, torch.nn.Module]:
     def script(run: LoopRun) -> torch.nn.Module:
         model = torch.nn.Sequential(torch.nn.Linear(1, 1, bias=False))
@@ -36,6 +42,8 @@ def play(
         losses = [module(torch.ones(1, dtype=next(module.parameters()).dtype)) for module in ending(model, copies)]
         if exchanges:
             run.exchange({})
+        if runs_module_last:
+            losses.append(model(torch.ones(1)))
         if reports:
             run.report(10, {"loss": 1.0, "test_loss": losses[-1].item()})
         run.end()
@@ -115,6 +123,16 @@ def test_a_copy_does_not_replace_the_model_that_the_script_has_loaded(tmp_path: 
 def test_an_exchange_after_the_loop_sends_the_evaluated_copy(tmp_path: Path) -> None:
     silo, _ = play(tmp_path, lambda model, copies: [copies[2]], exchanges=True)
     assert silo.model["0.weight"].item() == 2
+
+
+def test_an_exchange_does_not_make_another_copys_metrics_the_jobs(tmp_path: Path) -> None:
+    silo, _ = play(tmp_path, lambda model, copies: [copies[2][0]], exchanges=True)
+    assert (silo.model["0.weight"].item(), "other module test_loss" in silo.remarks) == (4, True)
+
+
+def test_the_module_is_not_the_jobs_model_once_a_copy_has_replaced_it(tmp_path: Path) -> None:
+    silo, _ = play(tmp_path, lambda model, copies: [copies[2]], exchanges=True, runs_module_last=True)
+    assert (silo.model["0.weight"].item(), "other module test_loss" in silo.remarks) == (2, True)
 
 
 def test_a_job_from_before_this_rule_ends_as_it_did(tmp_path: Path) -> None:

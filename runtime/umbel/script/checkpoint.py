@@ -26,7 +26,7 @@ from umbel.script.found_objects import FoundObjects, SavedObject, load_state
 from umbel.script.in_place import has_tensors_to_fill, keeping_containers, load_in_place
 from umbel.script.keep_changes import split_keep
 from umbel.script.keep_check import KeepCheck, is_optimizer, is_scheduler
-from umbel.script.made_objects import is_transformer
+from umbel.script.made_objects import is_transformer, list_picklable_steps
 from umbel.script.round_history import TABLES, RoundHistory, find_history
 from umbel.script.tensor_pickles import TensorUnpickler, TensorWriter
 from umbel.sdk.api import ScriptFailed
@@ -297,10 +297,9 @@ def _make_state_access(kept: Any) -> StateAccess:
         return StateAccess(kept.getstate, kept.setstate)
     if hasattr(kept, "get_state") and hasattr(kept, "set_state"):  # torch.Generator and numpy.random.RandomState
         return StateAccess(kept.get_state, kept.set_state)
-    if is_transformer(kept) and hasattr(kept, "partial_fit"):
-        return StateAccess(lambda: dict(vars(kept)), vars(kept).update)
-    if is_transformer(kept):  # it learns nothing in the loop, and a restarted script has fitted it again
-        return StateAccess(lambda: None, lambda _: None)
+    if is_transformer(kept):
+        steps = list_picklable_steps(kept)
+        return StateAccess(lambda: [dict(vars(step)) for step in steps], partial(_set_attributes, steps))
     remedy = ". To keep the attributes of a plain object, write keep=[vars(...)]" if hasattr(kept, "__dict__") else ""
     raise ScriptError(f"`keep` cannot restore a {type(kept).__name__} in place; pass {KINDS}{remedy}")
 
@@ -326,6 +325,11 @@ def _refuse_inner_objects(keep: Sequence[Any]) -> None:
                 )
             if isinstance(member, dict | list | tuple) and id(member) not in seen:
                 unvisited.append(member)
+
+
+def _set_attributes(objects: Sequence[Any], states: Sequence[dict[str, Any]]) -> None:
+    for own, state in zip(objects, states, strict=True):
+        vars(own).update(state)
 
 
 def _refill(kept: dict[Any, Any], state: dict[Any, Any]) -> None:

@@ -82,6 +82,8 @@ class EndingRun(ScriptRun):
         self._has_unsent_work = False  # the job lacks a change of the weights, or a `report`, from after the loop
         self._closes_in_handler = False  # the loop was left early, and an exception was pending at the closing round
         self._copies: EvaluatedCopies | None = None  # once the loop of a torch module has ended
+        self._replaced_model: ScriptModel | None = None  # the module, once a copy has taken its place
+        self._has_run_jobs_model = True  # the last answer of `_follow_evaluated_copy`
 
     @abstractmethod
     def _find_round(self, digest: bytes) -> int:
@@ -155,23 +157,28 @@ class EndingRun(ScriptRun):
         """Lets a copy of an earlier global model replace the module, if the script has evaluated nothing else.
 
         Returns:
-            Whether what the script has evaluated since its loop or its last `report` may be the job's model.
+            Whether what the script has evaluated last may be the job's model.
         """
         if self._copies is None:
             return True
         copies, has_module_run, has_other_layers = self._copies.take()
-        is_jobs_model = has_module_run or not has_other_layers
+        has_any_run = bool(copies) or has_module_run or has_other_layers
+        is_jobs_model = (has_module_run or not has_other_layers) if has_any_run else self._has_run_jobs_model
         with contextlib.suppress(ScriptError):  # the script has taken the module or its copy apart
             others = [model for model in map(self._model.with_weights, copies) if not self._is_like_module(model)]
             earlier = [model for model in others if self._is_global(model)]
             if earlier and len(copies) == 1 and not has_module_run and self._may_replace_module():
+                self._replaced_model = self._model
                 self._model = earlier[0]
                 is_jobs_model = True
+            elif has_module_run and self._replaced_model and not self._is_like_module(self._replaced_model):
+                is_jobs_model = False
             elif others:
                 is_jobs_model = not earlier and (has_module_run or len(others) < len(copies))
             # The script may take a copy for its result, which the job cannot follow.
             self._has_unsent_work |= not (is_jobs_model or has_module_run) and self._may_replace_module()
-        return self._client.gather(is_jobs_model)[0]
+        self._has_run_jobs_model = self._client.gather(is_jobs_model)[0]
+        return self._has_run_jobs_model
 
     def _may_replace_module(self) -> bool:
         """Not if the script has loaded an earlier model into the module, and has thus chosen that one."""

@@ -7,6 +7,7 @@ import contextlib
 import warnings
 import weakref
 from collections import defaultdict
+from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 import torch
@@ -49,15 +50,23 @@ class EvaluatedCopies:
         self._has_module_run = False
         self._has_other_layers = False
         warnings.filterwarnings("ignore", r"Using .torch.compile\(module\). when there are global hooks")
-        self._register()
+        self._hook = register_module_forward_pre_hook(self._note_call)
         self._wrappers = contextlib.ExitStack()
-        # A strict export fails with any global hook.
-        self._wrappers.enter_context(
-            observe_calls(torch.export, "export", before=lambda *_, **__: self._hook.remove(), after=self._register)
-        )
+        self._wrappers.enter_context(observe_calls(torch.export, "export", around=self._without_hook))
+        # The hook cannot see a module that is compiled in place.
+        self._wrappers.enter_context(observe_calls(torch.nn.Module, "compile", before=self._note_call))
 
-    def _register(self, *_: Any, **__: Any) -> None:
-        self._hook = register_module_forward_pre_hook(lambda module, _: self.note(module))
+    def _note_call(self, module: torch.nn.Module, *_: Any, **__: Any) -> None:
+        self.note(module)
+
+    @contextlib.contextmanager
+    def _without_hook(self, *_: Any, **__: Any) -> Iterator[None]:
+        """A strict export fails with any global hook."""
+        self._hook.remove()
+        try:
+            yield
+        finally:
+            self._hook = register_module_forward_pre_hook(self._note_call)
 
     def note(self, module: torch.nn.Module) -> None:
         # The compiler cannot trace the rest of this method, and so does not tell which module it runs.

@@ -8,6 +8,7 @@ import contextlib
 import copy
 import gc
 import os
+import pickle
 import sys
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -36,6 +37,7 @@ SCALERS = {
 ENCODERS = ("LabelEncoder", "LabelBinarizer", "MultiLabelBinarizer", "OrdinalEncoder", "OneHotEncoder")
 # The `fit_transform` of these does not call `fit`.
 FIT_WHILE_TRANSFORMING = ("LabelEncoder", "MultiLabelBinarizer", "PowerTransformer", "TargetEncoder")
+SCALING_FUNCTIONS = ("minmax_scale", "maxabs_scale", "robust_scale")
 CROSS_VALIDATIONS = ("cross_val_score", "cross_validate", "cross_val_predict", "learning_curve", "validation_curve")
 
 
@@ -103,20 +105,25 @@ class MadeObjects:
                 self._wrap(kind, method, lambda own, name=name: self._note_fit(own, name))  # type: ignore[misc]
             if hasattr(kind, "partial_fit"):
                 self._wrap(kind, "partial_fit", lambda own, name=name: self._note_fit(own, name, adds=True))  # type: ignore[misc]
+        for name in SCALING_FUNCTIONS:
+            self._wrappers.enter_context(observe_calls(preprocessing, name, around=self._ignoring_fits_by_row))
 
     def _wrap_cross_validation(self, model_selection: ModuleType) -> None:
         """These functions fit copies, which transform none of the script's rows."""
-        counts: list[int] = []
-
-        def forget(*_: Any, **__: Any) -> None:
-            del self._fits[counts.pop() :]
-
         for name in CROSS_VALIDATIONS:
-            self._wrappers.enter_context(
-                observe_calls(
-                    model_selection, name, before=lambda *_, **__: counts.append(len(self._fits)), after=forget
-                )
-            )
+            self._wrappers.enter_context(observe_calls(model_selection, name, around=self._ignoring_fits))
+
+    @contextlib.contextmanager
+    def _ignoring_fits(self, *_: Any, **__: Any) -> Iterator[None]:
+        count = len(self._fits)
+        try:
+            yield
+        finally:
+            del self._fits[count:]
+
+    def _ignoring_fits_by_row(self, *_: Any, axis: int = 0, **__: Any) -> contextlib.AbstractContextManager[None]:
+        """With axis=1, each row is scaled by itself, which is the same in every silo."""
+        return self._ignoring_fits() if axis == 1 else contextlib.nullcontext()
 
     def _note_fit(self, own: Any, kind: str, *, adds: bool = False) -> None:
         """Records the values now, since a script may fit one object to each of its columns in turn.
@@ -151,6 +158,18 @@ class MadeObjects:
 def is_transformer(candidate: Any) -> bool:
     """Whether it is a scaler, an encoder or a pipeline of scikit-learn."""
     return hasattr(candidate, "get_params") and (hasattr(candidate, "transform") or hasattr(candidate, "steps"))
+
+
+def list_picklable_steps(transformer: Any) -> list[Any]:
+    """Returns the transformer, or the steps of a pipeline. A step with a lambda is left out, which learns nothing."""
+    if hasattr(transformer, "steps"):
+        steps = (step for _, step in transformer.steps if hasattr(step, "get_params"))
+        return [inner for step in steps for inner in list_picklable_steps(step)]
+    try:
+        pickle.dumps(transformer)
+    except pickle.PicklingError, AttributeError:
+        return []
+    return [transformer]
 
 
 def _find_transformers(objects: Iterable[Any], depth: int = 3) -> Iterator[Any]:

@@ -20,7 +20,6 @@ from umbel.sdk.data_names import listed
 
 TEXT_SUFFIXES = (".csv", ".tsv", ".txt", ".data", ".gz")
 SHEET_SUFFIXES = (".xlsx", ".xls", ".ods")
-BY_COLUMN = ("StandardScaler", "MinMaxScaler", "MaxAbsScaler", "RobustScaler")  # these learn one value for each
 PARQUET = ".parquet"
 MOST_TABLES = 100  # of a sample that is a folder
 LONGEST_HEADER = 1 << 22  # characters
@@ -131,7 +130,7 @@ def _check_fits(own: Sequence[Fitted], of_sample: Sequence[Fitted]) -> None:
 
 def _have_same_values(first: Fitted, second: Fitted) -> bool:
     if [array.shape for array in first.values] != [array.shape for array in second.values]:
-        return first.kind in BY_COLUMN  # it has scaled each row by itself, as `minmax_scale` does with axis=1
+        return False
     pairs = zip(first.values, second.values, strict=True)
     return all(np.allclose(one, other, rtol=TOLERANCE, atol=1e-12, equal_nan=True) for one, other in pairs)
 
