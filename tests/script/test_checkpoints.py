@@ -236,32 +236,11 @@ def test_tensors_come_back_as_they_were(tmp_path: Path, alone: Any) -> None:
 
 
 @pytest.mark.frameworks
-def test_a_restart_never_holds_two_states_of_an_optimizer(tmp_path: Path, alone: Any) -> None:
-    """The CPU's allocator stands in for that of a GPU."""
-    import torch
-
-    weights = [torch.nn.Parameter(torch.ones(10_000)) for _ in range(10)]
-    optimizer = torch.optim.AdamW(weights)
-    torch.cat(weights).sum().backward()
-    with torch.profiler.profile(profile_memory=True, acc_events=True) as profile:
-        optimizer.step()
-        objects = KeptObjects([optimizer])
-        objects.saver(LoopPosition(0, 0), alone, tmp_path)()
-        optimizer.step()
-        objects.restore(tmp_path, alone)
-    events = sorted(profile.events(), key=lambda event: event.time_range.start)
-    peak_bytes = np.cumsum([event.self_cpu_memory_usage for event in events]).max()
-    model_bytes = 400_000
-    assert 2 <= peak_bytes / model_bytes < 2.5  # one state of AdamW is twice the model
-    assert optimizer.state[weights[0]]["step"] == 1
-
-
-@pytest.mark.frameworks
 def test_the_base_of_an_inner_peft_model_stays_unless_the_job_has_it() -> None:
     import peft
     import torch
 
-    from umbel.client.scripts.client import _check_layout
+    from umbel.client.scripts.job_checks import _check_layout
     from umbel.script.errors import ScriptError
     from umbel.script.messages import LoopReached
     from umbel.script.torch_weights import TorchWeights

@@ -1,7 +1,7 @@
 // A stand-in for a GPU, which the tests' machines lack: a torch device whose tensors lie in host memory.
 //
 // It computes real values with the CPU's kernels. Like CUDA, it refuses an operation that mixes its tensors with the
-// CPU's, and NumPy cannot read them. It counts the bytes that are copied to it.
+// CPU's, and NumPy cannot read them. It counts the bytes that are allocated on it, and copied to it.
 
 #include <ATen/EmptyTensor.h>
 #include <ATen/detail/PrivateUse1HooksInterface.h>
@@ -27,12 +27,14 @@ const c10::Device kDevice(kType, 0);
 const c10::DispatchKeySet kKeys(c10::DispatchKey::PrivateUse1);
 
 int64_t uploaded_bytes = 0;
+int64_t allocated_bytes = 0;
 thread_local bool computing = false;  // copies within an operation belong to the stand-in, and are not counted
 
 // ---- What torch asks of every kind of device
 
 struct HostMemory final : c10::Allocator {
   c10::DataPtr allocate(size_t bytes) override {
+    allocated_bytes += bytes;
     void* memory = std::malloc(bytes);
     return {memory, memory, &std::free, kDevice};
   }
@@ -130,6 +132,7 @@ TORCH_LIBRARY(second_device, library) {
   c10::SetAllocator(kType, &memory);
   at::RegisterPrivateUse1HooksInterface(new Present());
   library.def("uploaded_bytes", [] { return uploaded_bytes; });
+  library.def("allocated_bytes", [] { return allocated_bytes; });
 }
 
 TORCH_LIBRARY_IMPL(aten, PrivateUse1, library) {

@@ -3,6 +3,8 @@
 import copy
 import os
 import sys
+from pathlib import Path
+from types import SimpleNamespace
 from unittest import mock
 
 import numpy as np
@@ -14,6 +16,7 @@ from umbel.common.contracts import failure_codes
 from umbel.frameworks.torch import many
 from umbel.privacy.dp_sgd import DpSgd
 from umbel.privacy.rdp_accountant import Allowance
+from umbel.script.checkpoint import KeptObjects, LoopPosition
 from umbel.sdk.call import Call
 from umbel.sdk.context import changed
 from umbel.sdk.gradient_additions import GradientAdditions
@@ -54,6 +57,25 @@ def check_a_kept_optimizer_follows_the_module():
             super().epoch(model.to(DEVICE), moved(batches), number)
 
     assert_rounds_equal(Torch(torch.optim.Adam).plain(), lambda: OnDevice(torch.optim.Adam).app())
+
+
+def check_a_restored_optimizer_takes_no_more_of_the_device():
+    weights = [torch.nn.Parameter(torch.ones(10_000).to(DEVICE)) for _ in range(10)]
+    optimizer = torch.optim.AdamW(weights)
+    for weight in weights:
+        weight.grad = torch.ones(10_000).to(DEVICE)
+    optimizer.step()
+    folder = Path("checkpoints/first")
+    task = SimpleNamespace(job=SimpleNamespace(secret=b"", has_checks=True))
+    link = SimpleNamespace(rank=0, ranks=1, task=task, gather=lambda value: [value], checkpoints=folder.parent)
+    objects = KeptObjects([optimizer])
+    objects.saver(LoopPosition(0, 0), link, folder)()
+    optimizer.step()
+    before = torch.ops.second_device.allocated_bytes()
+    with mock.patch("umbel.script.checkpoint.mix_secret"):
+        objects.restore(folder, link)
+    assert torch.ops.second_device.allocated_bytes() == before
+    np.testing.assert_allclose(optimizer.state[weights[0]]["exp_avg"].cpu(), 0.1)  # 1 - beta1, after one step
 
 
 def with_sgd(device, evaluate=max, source=Net):
