@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 from process import harness
 from unit.operator.hub.backups import silo
-from unit.operator.hub.test_restore import RebuiltHub
+from unit.operator.hub.rebuilt_hub import RebuiltHub
 from unit.operator.hub.world import World, started
 
 from umbel.server.job_file import read_job

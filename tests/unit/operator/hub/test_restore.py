@@ -1,6 +1,5 @@
 """What `umbel hub restore` refuses, deletes and leaves out. tests/api restores a hub on a real API server."""
 
-from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock, Mock
 
@@ -14,14 +13,14 @@ from umbel_operator.hub.backups import content, restore
 from umbel_operator.hub.backups.content import HubBackup
 from umbel_operator.hub.ca import hub_ca, rotation
 from umbel_operator.hub.settings import HubSettings
-from umbel_operator.kube import ApiError, Object, kind_of
+from umbel_operator.kube import ApiError, Object
 from umbel_operator.service.health import HEARTBEAT
 
 from .backups import CA, backup, invitation, new_ca, new_key, silo
+from .rebuilt_hub import WAITING, RebuiltHub
 from .world import federated_job
 
 COMPLETE = {"type": "Complete", "status": "True", "reason": "Done", "lastTransitionTime": "2027-01-01T00:00:00Z"}
-WAITING = {"conditions": [{"type": "Progressing", "status": "False"}], "defaults": "0.11"}
 FINISHED = {"originalUid": "old", "conditions": [COMPLETE], "round": {"number": 3}, "defaults": "0.11"}
 CLIENT = {
     "apiVersion": "umbel.dev/v1alpha1",
@@ -29,44 +28,6 @@ CLIENT = {
     "metadata": {"name": "saved", "namespace": "umbel-silo-a"},
     "spec": {"silo": "a", "job": {"uid": "old"}},
 }
-
-
-class RebuiltHub(Api):
-    """A hub with a CA of its own, to which Git has applied the silo a and the job digits. Its operator has run."""
-
-    def __init__(self, status: Object = WAITING, meta: Object | None = None, **spec: Any) -> None:
-        super().__init__()
-        self.now = self.clock.time
-        self.put("Namespace", "default")
-        self.add(new_ca())
-        self.add(silo("a", status={"conditions": [{"type": "Ready", "status": "Unknown"}]}))
-        job = federated_job(**spec)
-        self.add({**job, "metadata": {**job["metadata"], "uid": "new", **(meta or {})}, "status": status})
-        for uid in ("old", "new", "other"):
-            labels = {"app.kubernetes.io/managed-by": "umbel", "umbel.dev/job-uid": uid}
-            self.put("PersistentVolumeClaim", f"digits-model-{uid}", "default", labels=labels)
-            self.put("StatefulSet", uid, "default", labels=labels)
-
-    def add(self, obj: Object) -> Object:
-        rest = {name: part for name, part in obj.items() if name not in ("kind", "metadata")}
-        meta = obj["metadata"]
-        return self.put(obj["kind"], meta["name"], meta.get("namespace", ""), meta=meta, **rest)
-
-    async def apply(self, obj: Object, *, manager: str) -> Object:
-        meta = obj["metadata"]
-        return await self.patch(kind_of(obj), meta["name"], meta.get("namespace"), obj) or self.add(obj)
-
-    async def apply_status(self, obj: Object, *, manager: str) -> None:
-        self.one(obj["kind"], obj["metadata"]["name"])["status"] = obj["status"]
-
-    async def restore(self, saved: HubBackup, *newer: HubBackup) -> restore.Restored:
-        kube: Any = self
-        return await restore.restore(kube, saved, "hub", (), [(Path("later.json"), later) for later in newer])
-
-    async def refuses(self, saved: HubBackup, message: str, *newer: HubBackup) -> None:
-        with pytest.raises(CliError, match=message):
-            await self.restore(saved, *newer)
-        assert not self.calls
 
 
 def with_job(status: Object = FINISHED, **spec: Any) -> HubBackup:
