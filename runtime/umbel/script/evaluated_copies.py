@@ -21,7 +21,7 @@ MOST_COPIES = 2  # that are held until the next `report`; each may fill a GPU
 SAMPLE_VALUES = 16  # of a layer's first parameter, which tell it from its earlier states
 
 
-class Evaluated(NamedTuple):
+class ModulesRun(NamedTuple):
     """What has run.
 
     Attributes:
@@ -94,9 +94,9 @@ class EvaluatedCopies:
         known = self._samples[first.dtype].get((type(layer), first.shape))
         return known is not None and _take_sample(first, first.dtype) not in known
 
-    def take(self) -> Evaluated:
+    def take(self) -> ModulesRun:
         """Returns what has run since the last call."""
-        evaluated = Evaluated(self._copies, self._has_module_run, self._has_other_layers)
+        evaluated = ModulesRun(self._copies, self._has_module_run, self._has_other_layers)
         self._seen.clear()
         self._samples = {}
         self._copies = []

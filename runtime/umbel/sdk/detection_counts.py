@@ -41,7 +41,7 @@ def measure_detections(targets: Any, predictions: Any, classes: int, iou: float 
         return Pooled.empty(kind_name)
     kind = MeanAveragePrecision(threshold, str(classes))
     images = [
-        _match_image(_Entry(target, f"targets[{number}]"), _Entry(prediction, f"predictions[{number}]"), kind)
+        _match_image(_ImageEntry(target, f"targets[{number}]"), _ImageEntry(prediction, f"predictions[{number}]"), kind)
         for number, (target, prediction) in enumerate(zip(targets, predictions, strict=True))
     ]
     objects, *detections = zip(*images, strict=True)
@@ -56,7 +56,7 @@ def _to_percent(iou: float) -> str:
     return str(round(100 * iou))
 
 
-class _Entry:
+class _ImageEntry:
     """One image's target or prediction, whose arrays are checked as they are read."""
 
     def __init__(self, arrays: Any, place: str) -> None:
@@ -112,7 +112,7 @@ class _Entry:
         return boxes
 
 
-def _match_image(target: _Entry, prediction: _Entry, kind: MeanAveragePrecision) -> MatchedImage:
+def _match_image(target: _ImageEntry, prediction: _ImageEntry, kind: MeanAveragePrecision) -> MatchedImage:
     objects = target.read_labels(kind.classes)
     is_crowd: Mask = np.zeros(len(objects), bool)
     if "iscrowd" in target:
@@ -136,7 +136,7 @@ def _match_image(target: _Entry, prediction: _Entry, kind: MeanAveragePrecision)
 
 
 def _read_matches(
-    prediction: _Entry, labels: Integers, objects: Integers, kind: MeanAveragePrecision
+    prediction: _ImageEntry, labels: Integers, objects: Integers, kind: MeanAveragePrecision
 ) -> tuple[Integers, Integers]:
     """Returns the bits of the right and of the ignored detections, from another library's matches."""
     # One threshold may also be picked from the columns of COCO's ten.

@@ -189,7 +189,7 @@ def test_a_huge_gradient_keeps_the_bound(value, norm):
     rows[0, 0, 0] = value
     module = torch.nn.Linear(8, 8, False)
     gradients = clipped_gradients.ClippedGradients(
-        module, lambda model, x: model(x)[0, 0] * x[0, 0], 1.0, limits.Limits.of(module, 2)
+        module, lambda model, x: model(x)[0, 0] * x[0, 0], 1.0, limits.MicrobatchLimits.of(module, 2)
     )
     gradients.add(UnitGroup([1, 1], [ExampleStack([0, 1], rows)]), totals := gradients.zeros())
     assert totals[0].norm() == pytest.approx(norm, abs=1e-5)

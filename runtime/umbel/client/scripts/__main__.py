@@ -45,19 +45,19 @@ NO_LOOP = (
 ENDING_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 
 
-class Stopped(BaseException):
+class SiloStopping(BaseException):
     """Unwinds a script whose silo is being stopped, so that Python writes its open files."""
 
 
 def _stop(*_: object) -> None:
-    raise Stopped
+    raise SiloStopping
 
 
 def main() -> int:
     signal.signal(EXIT_SIGNAL, _stop)
     try:
         return _run_script()
-    except Stopped, KeyboardInterrupt:
+    except SiloStopping, KeyboardInterrupt:
         return exit_codes.INTERRUPTED
     finally:
         signal.signal(EXIT_SIGNAL, signal.SIG_IGN)
@@ -104,7 +104,7 @@ def _run_script() -> int:
             before_loop.enter_context(script._run.made.watching())
             _run_as_main(file)
             job_modules.remove_doubtful_bytecode()  # of what the loop has imported
-    except Stopped, KeyboardInterrupt:
+    except SiloStopping, KeyboardInterrupt:
         raise
     except BaseException as error:
         if not isinstance(error, SystemExit) or error.code:

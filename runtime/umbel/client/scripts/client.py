@@ -22,7 +22,7 @@ from umbel.client.scripts.job_checks import check_length, check_model, check_pri
 from umbel.client.scripts.process import FinalError, ScriptProcess, SpoiledModel
 from umbel.client.scripts.sample import run_on_sample
 from umbel.client.scripts.start import describe_start
-from umbel.client.scripts.stores import CheckpointStore
+from umbel.client.scripts.stores import ScriptStore
 from umbel.client.storage import checkpoints
 from umbel.common.contracts.script_command import DATA
 from umbel.core.caller import NARROWED
@@ -92,7 +92,7 @@ class ScriptClient(Client):
         checkpoint: The folder that the script has written last, or resumes from.
     """
 
-    def __init__(self, script: Script, settings: ScriptSettings, store: CheckpointStore) -> None:
+    def __init__(self, script: Script, settings: ScriptSettings, store: ScriptStore) -> None:
         self.settings = settings
         self.checkpoint: Path | None = None
         self._script = script

@@ -19,7 +19,7 @@ from umbel.script.messages import Checkpoint
 from umbel.script.round_history import find_history
 
 
-class CheckpointStore(ABC):
+class ScriptStore(ABC):
     """The checkpoints of one rank of a silo.
 
     Attributes:
@@ -80,7 +80,7 @@ class CheckpointStore(ABC):
         shutil.rmtree(self._temporary, ignore_errors=True)
 
 
-class DiskCheckpoints(CheckpointStore):
+class DiskCheckpoints(ScriptStore):
     """The checkpoints of a real silo, whose state only refers to them."""
 
     keeps_tops = True
@@ -109,7 +109,7 @@ class DiskCheckpoints(CheckpointStore):
         checkpoints.note_final_error(self._state, job_uid, text)
 
 
-class PackedCheckpoints(CheckpointStore):
+class PackedCheckpoints(ScriptStore):
     """The checkpoints of a simulated silo, whose state holds the latest as bytes."""
 
     def __init__(self, state: Path, silo: str) -> None:

@@ -17,7 +17,7 @@ from torch.nn import functional
 from umbel.frameworks.common.arguments import build, takes_context
 from umbel.frameworks.common.model_builder import ModelBuilder
 from umbel.frameworks.torch.device_memory import count_saved_bytes
-from umbel.frameworks.torch.many_placement import ON_CPU, Placement, try_device
+from umbel.frameworks.torch.many_placement import ON_CPU, CohortDevice, try_device
 from umbel.sdk.api import Client, Evaluation, Unsupported, Update
 from umbel.sdk.context import Context, call_of
 from umbel.sdk.device import device
@@ -106,7 +106,7 @@ class TorchMany(Client, ModelBuilder):
         self._loss = loss
         self._module: torch.nn.Module | None = None
         self._module_settings: tuple[Any, ...] = ()
-        self._placement: Placement | None = None  # of that module
+        self._placement: CohortDevice | None = None  # of that module
 
     # ---- one client
 
@@ -232,7 +232,7 @@ class TorchMany(Client, ModelBuilder):
         mask = np.arange(by_example["loss"].shape[1]) < data.counts[:, np.newaxis]
         return Evaluations(data.counts, {name: _masked_means(values, mask) for name, values in by_example.items()})
 
-    def _score(self, module: torch.nn.Module, weights: Tensors, examples: Part, placement: Placement) -> Tensors:
+    def _score(self, module: torch.nn.Module, weights: Tensors, examples: Part, placement: CohortDevice) -> Tensors:
         """Returns each metric for each client and example."""
         inputs, labels = examples
         with torch.no_grad(), placement.computing():
@@ -249,7 +249,7 @@ class TorchMany(Client, ModelBuilder):
         *,
         weight_copies: int,
         rows: int,
-    ) -> tuple[Placement, list[slice]]:
+    ) -> tuple[CohortDevice, list[slice]]:
         """Returns where to compute, and which clients at a time. A client that is too large for the GPU gets the CPU.
 
         Args:
@@ -265,7 +265,7 @@ class TorchMany(Client, ModelBuilder):
         parts = self._placement.divide(len(data.counts), client_bytes=client_bytes, rows=rows)
         return (self._placement, parts) if parts else (ON_CPU, [slice(None)])
 
-    def _run_trial(self, module: torch.nn.Module, data: StackedExamples, placement: Placement) -> int:
+    def _run_trial(self, module: torch.nn.Module, data: StackedExamples, placement: CohortDevice) -> int:
         """Trains and evaluates on copies of one example, and returns the bytes that an example needs in training."""
         weights = {name: values.detach().to(placement.device) for name, values in module.named_parameters()}
 

@@ -21,7 +21,7 @@ MEMORY_SHARE = 1 / 8  # several workers of a simulation may share the GPU
 
 
 @dataclass(frozen=True, slots=True)
-class Placement:
+class CohortDevice:
     """A device on which the module and the loss run.
 
     Attributes:
@@ -62,10 +62,10 @@ class Placement:
             yield
 
 
-ON_CPU = Placement(torch.device("cpu"))
+ON_CPU = CohortDevice(torch.device("cpu"))
 
 
-def try_device(device: torch.device, trial: Callable[[Placement], int]) -> Placement:
+def try_device(device: torch.device, trial: Callable[[CohortDevice], int]) -> CohortDevice:
     """Returns the placement on this device if the trial works there, and otherwise that on the CPU.
 
     Args:
@@ -78,8 +78,8 @@ def try_device(device: torch.device, trial: Callable[[Placement], int]) -> Place
         is_gpu = device.type in ("cuda", "xpu")
         # The trial must not shift the random numbers of dropout.
         with torch.random.fork_rng([device], device_type=device.type) if is_gpu else torch.random.fork_rng([]):
-            row_bytes = trial(Placement(device))
+            row_bytes = trial(CohortDevice(device))
     except Exception as error:  # an error in the user's code is raised again on the CPU
         log.warning("federate_many uses the CPU, since it failed on %s: %s", device, add_remedy(repr(error), error))
         return ON_CPU
-    return Placement(device, None if memory is None else MEMORY_SHARE * memory, row_bytes)
+    return CohortDevice(device, None if memory is None else MEMORY_SHARE * memory, row_bytes)

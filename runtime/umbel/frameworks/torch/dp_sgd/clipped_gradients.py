@@ -26,7 +26,7 @@ from umbel.frameworks.torch.dp_sgd.buckets import make_buckets
 from umbel.frameworks.torch.dp_sgd.clipping import Clipping, combine_norms
 from umbel.frameworks.torch.dp_sgd.factors import Factors, GhostPlan, LayerRecorder, plan_ghost_clipping
 from umbel.frameworks.torch.dp_sgd.gradient_counts import GradientCounts
-from umbel.frameworks.torch.dp_sgd.limits import Limits
+from umbel.frameworks.torch.dp_sgd.limits import MicrobatchLimits
 from umbel.frameworks.torch.dp_sgd.units import ExampleStack, UnitGroup
 from umbel.frameworks.torch.precision import uses_tf32
 from umbel.sdk.api import Unsupported
@@ -39,7 +39,7 @@ CONVOLUTIONS = (nn.Conv1d, nn.Conv2d, nn.Conv3d, nn.ConvTranspose1d, nn.ConvTran
 Loss = Callable[[nn.Module, Any], Any]
 
 
-def choose_microbatch_size(module: nn.Module, first: UnitGroup, limits: Limits, *, persons: bool) -> int:
+def choose_microbatch_size(module: nn.Module, first: UnitGroup, limits: MicrobatchLimits, *, persons: bool) -> int:
     """Returns how many units like the ``first`` are loaded at a time. Each person needs a whole gradient."""
     leaves = tree_leaves([stack.batches for stack in first.stacks])
     input_values: int = sum(leaf.numel() for leaf in leaves if isinstance(leaf, Tensor))
@@ -62,7 +62,7 @@ class ClippedGradients:
         module: nn.Module,
         loss: Loss,
         clip: float,
-        limits: Limits,
+        limits: MicrobatchLimits,
         *,
         vectorized: bool = True,
         may_be_ragged: bool = False,

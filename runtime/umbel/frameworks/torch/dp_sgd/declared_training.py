@@ -16,7 +16,7 @@ from umbel.frameworks.torch.dp_sgd.batches import indices_of
 from umbel.frameworks.torch.dp_sgd.buckets import split_all
 from umbel.frameworks.torch.dp_sgd.clipped_gradients import ClippedGradients, Loss, choose_microbatch_size
 from umbel.frameworks.torch.dp_sgd.comparison import compare_batch_and_example_losses
-from umbel.frameworks.torch.dp_sgd.limits import Limits
+from umbel.frameworks.torch.dp_sgd.limits import MicrobatchLimits
 from umbel.frameworks.torch.dp_sgd.module_guard import ModuleGuard
 from umbel.frameworks.torch.dp_sgd.random_source import RandomSource
 from umbel.frameworks.torch.dp_sgd.training import RoundNoise
@@ -76,8 +76,8 @@ class DeclaredTraining:
         self._gradients = self._make_gradients()
         self._trainable = set(self._gradients.parameters)  # all are sent, whichever of them the optimizer trains
 
-    def _find_limits(self) -> Limits:
-        return Limits.of(self._module, self.batches.expected_size, has_spare_units=self._has_spare_units)
+    def _find_limits(self) -> MicrobatchLimits:
+        return MicrobatchLimits.of(self._module, self.batches.expected_size, has_spare_units=self._has_spare_units)
 
     def _make_gradients(self) -> ClippedGradients:
         return ClippedGradients(

@@ -20,7 +20,7 @@ GPU_BYTES_PER_VALUE = 32
 
 
 @dataclass(frozen=True, slots=True)
-class Limits:
+class MicrobatchLimits:
     """The limits of one microbatch.
 
     Attributes:
@@ -34,7 +34,7 @@ class Limits:
     on_gpu: bool
 
     @classmethod
-    def of(cls, module: nn.Module, batch_size: int, *, has_spare_units: bool = False) -> Limits:
+    def of(cls, module: nn.Module, batch_size: int, *, has_spare_units: bool = False) -> MicrobatchLimits:
         """Returns the limits for the devices on which the module's trained parameters are now."""
         devices = {parameter.device for parameter in module.parameters() if parameter.requires_grad}
         memory = min(filter(None, map(device_memory.total, devices)), default=None)

@@ -26,7 +26,7 @@ from umbel.frameworks.common.dp_sgd_refusals import refusal
 from umbel.frameworks.torch.device_memory import reraise_gpu_failure
 from umbel.frameworks.torch.dp_sgd.batches import DrawnBatch, LoaderProxy
 from umbel.frameworks.torch.dp_sgd.clipping import combine_norms
-from umbel.frameworks.torch.dp_sgd.limits import Limits
+from umbel.frameworks.torch.dp_sgd.limits import MicrobatchLimits
 from umbel.sdk.api import Unsupported
 
 SAMPLERS = GradSampleModule.GRAD_SAMPLERS
@@ -226,7 +226,7 @@ class PerExampleHooks:
         if batch is None or batch.used:
             raise refusal(refusals.OTHER_DATA)
         if self._running is None or self._running.batch is not batch:
-            limits = Limits.of(self._module, batch.rows)  # only now, since `train` may have moved the module
+            limits = MicrobatchLimits.of(self._module, batch.rows)  # only now, since `train` may have moved the module
             rows_at_once = limits.count_full_gradients(self._module) if limits.on_gpu else ROWS_AT_ONCE
             self._running = BackwardPass(batch, self._names, rows_at_once)
             # Autograd runs this after the last hook, before `backward` returns to the script.
