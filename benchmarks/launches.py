@@ -66,11 +66,11 @@ def show(name: str, counts: tuple[int, int], limits: tuple[int, int] | None) -> 
 
 def make_sft_trainer(model: Any, lengths: list[int], folder: str) -> Any:
     """The batch size is the number of texts, so each Poisson batch has them all."""
-    import datasets  # type: ignore[import-not-found]
+    import datasets
     import peft
     import tokenizers
     import transformers
-    import trl  # type: ignore[import-not-found]
+    import trl
 
     datasets.disable_progress_bars()
     words = tokenizers.Tokenizer(tokenizers.models.WordLevel({"pad": 0, "end": 1}, "pad"))
