@@ -33,9 +33,12 @@ def play(
     def script(run: LoopRun) -> torch.nn.Module:
         model = torch.nn.Sequential(torch.nn.Linear(1, 1, bias=False))
         torch.nn.init.zeros_(model[0].weight)
+        with run.made.watching():
+            optimizer = torch.optim.SGD(model.parameters(), lr=1)
         copies = {}
         for epoch in run.rounds(range(4), model, 10, [], 1):
-            model[0].weight.data += 1
+            model[0].weight.grad = -torch.ones(1, 1)
+            optimizer.step()
             run.exchange({})
             run.report(10, {"loss": 9.0})
             copies[epoch + 1] = copy.deepcopy(model)

@@ -175,7 +175,7 @@ class LoopRun(EndingRun):
 
     def _prepare_checkpoint(self, current: ScriptRound, *, paused: bool) -> tuple[Checkpoint, Callable[[], None]]:
         self._kept.check.raise_if_failed()
-        if self._client.task.job.has_checks:
+        if self._client.task.job.has_checks and not self._replaced_model:  # the optimizers never belong to a copy
             self._model.weights.check_optimizers(self._kept.found.list_to_check())
         position = LoopPosition(self._item, self._last_of_round, paused, self._stage is Stage.CLOSED, self._length)
         folder = new_folder(self._client.checkpoints)
