@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import aiohttp
+import commands
 import pytest
 
 import umbel
@@ -109,6 +110,13 @@ def test_a_crash_of_any_process_costs_one_question(tmp_path: Path) -> None:
     asked = {name: (run.path / f"silos/{name}/state/questions.jsonl").read_text().splitlines() for name in "ab"}
     assert (len(asked["a"]), len(asked["b"])) == (7, 8)
     assert not (run.path / "server/state/program").exists()
+
+
+def test_a_program_of_one_question_says_that_it_saw_no_gpu(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("UMBEL_GPU_REQUESTED", "1")  # as a silo's agent does
+    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
+    printed = commands.umbel_notes("run", job(tmp_path, "small"), "--out", tmp_path / "run")
+    assert "the client in a and b did not see the GPU that it requested" in printed
 
 
 class Served:

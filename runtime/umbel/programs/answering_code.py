@@ -12,6 +12,7 @@ from typing import Any
 
 from umbel.client.channel.process import CodeFault, Died, DiskFault, Process
 from umbel.client.channel.requests import ClientSetup
+from umbel.client.environment import gpus
 from umbel.client.reporting import notices
 from umbel.common.contracts.failure_report import CODE, Failure
 from umbel.core.questions.answering import MAX_QUESTIONS, Answer
@@ -76,6 +77,10 @@ class AnsweringCode:
         self._turn = asyncio.Lock()
         self._process = Process(replace(setup, answers_questions=True))
         self._sent_context: Mapping[str, Any] | None = None
+
+    @property
+    def lacks_gpu(self) -> bool:
+        return gpus.is_missing(self._state)
 
     async def begin(self) -> None:
         """Imports the user's code. Raises CodeFault."""

@@ -115,6 +115,7 @@ class AnsweringMember(Member):
             self._protection.join(welcome.job_uid)
         message = declare(0)
         message.declare.reconnected = bool(self.job_uid)
+        message.declare.lacks_gpu = self._code.lacks_gpu
         self.job_uid = welcome.job_uid
         await link.send(message)
         log.info("%s: connected", welcome.job)

@@ -2,6 +2,7 @@
 questions."""
 
 import traceback
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -27,7 +28,7 @@ class QuestionRequests:
 
     def begin(self, _: ChildMessage) -> None:
         """Imports the object that answers questions."""
-        with prepared(self._process):
+        with prepared(replace(self._process, state=Path(self._setup.state))):
             self._app = load_app(self._setup.client, self._setup.paths)
 
     def join(self, request: ChildMessage) -> None:

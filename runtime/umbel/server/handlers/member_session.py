@@ -156,6 +156,7 @@ class MemberSession(ABC):
             refusal = self._join(channel, message.declare) if message.HasField("declare") else "PROTOCOL_ERROR"
             if refusal is None:
                 self._sessions.silos.joined(channel.silo, channel.number)
+                self._sessions.silos.note_gpu(channel.silo, is_missing=message.declare.lacks_gpu)
             del message  # it would stay in memory until the next one comes
             while refusal is None and (message := await anext(inbound, None)) is not None:
                 refusal = None if message.HasField("heartbeat") else self._handle(channel, message)

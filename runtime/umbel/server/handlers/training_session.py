@@ -205,7 +205,6 @@ class TrainingSession(MemberSession):
             self._sessions.silos.passed_preflight(self._silo)
         if declare.code_differs:
             self._sessions.silos.runs_other_code(self._silo)
-        self._sessions.silos.note_gpu(self._silo, is_missing=declare.lacks_gpu)
         if self._sessions.fleet and not self._driver.finished.is_set():
             self._sessions.fleet.faults.note_connection(code_differs=declare.code_differs)
         self._traffic.joins["accepted"] += 1
