@@ -40,5 +40,5 @@ class StartingWait:
 
     def describe(self) -> str:
         if self.report.is_pulling:
-            return "round 1 waits up to two hours for those that are pulling the image"
+            return "round 1 waits up to two hours for those that are pulling the image or moving to a new pod"
         return "those that are starting get up to ten minutes"

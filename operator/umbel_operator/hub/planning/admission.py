@@ -15,7 +15,7 @@ from umbel.manifest.attendance import awaits_every_silo
 from umbel.rounds.reasons import PREPARING
 from umbel.status import reasons as silo_reasons
 from umbel.status.categories import Category
-from umbel_operator.api import names
+from umbel_operator.api import evictions, names
 from umbel_operator.api.conditions import Condition, seconds, timestamp
 from umbel_operator.api.stored_status import read_summary
 from umbel_operator.hub import reasons
@@ -128,13 +128,20 @@ def starting_silos(job: FederatedJob, silos: list[SiloStatus]) -> frozenset[str]
 
 
 def is_any_pulling(silos: list[SiloStatus]) -> bool:
-    """Whether a member is pulling the job's image without an error."""
-    return any(silo.member and silo.reason == silo_reasons.PULLING_IMAGE for silo in silos)
+    """Whether a member is pulling the job's image without an error, or may be."""
+    return any(silo.member and _may_be_pulling(silo) for silo in silos)
+
+
+def _may_be_pulling(silo: SiloStatus) -> bool:
+    """An agent reports an eviction until the next pod runs, and so also while that pod's node pulls the image."""
+    is_replaced = silo.reason in (*evictions.WAITS, silo_reasons.POD_REPLACED) and not silo.lacks
+    return is_replaced or silo.reason == silo_reasons.PULLING_IMAGE
 
 
 def _is_worth_a_wait(silo: SiloStatus) -> bool:
     """Whether the client is on its way, or its agent retries a database by itself."""
-    return silo_reasons.look_up(silo.reason).starts_soon or silo.reason == silo_reasons.DATABASE_UNREACHABLE
+    is_on_its_way = silo_reasons.look_up(silo.reason).starts_soon or _may_be_pulling(silo)
+    return is_on_its_way or silo.reason == silo_reasons.DATABASE_UNREACHABLE
 
 
 # ---- approvals

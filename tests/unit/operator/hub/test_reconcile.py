@@ -99,7 +99,18 @@ def test_the_server_is_told_which_clients_are_starting(reason: str, is_awaited: 
     assert not world.instructions.starting
 
 
-@pytest.mark.parametrize(("reason", "keeps_turn"), [("PullingImage", True), ("StillPending", False)])
+@pytest.mark.parametrize("reason", ["Preempted", "NodeDrained", "WaitingForNode", "PodReplaced"])
+def test_the_next_pod_after_an_eviction_gets_the_time_for_a_pull(reason: str) -> None:
+    world = started()
+    report(world, "hospital-b", reason)
+    world.one_pass()
+    assert "hospital-b" in world.instructions.starting & world.instructions.requeuing
+    assert world.instructions.is_pulling
+
+
+@pytest.mark.parametrize(
+    ("reason", "keeps_turn"), [("PullingImage", True), ("Preempted", True), ("StillPending", False)]
+)
 def test_a_pull_before_round_1_does_not_cost_a_job_its_turn(reason: str, keeps_turn: bool) -> None:
     world = World()
     world.settle()

@@ -12,7 +12,6 @@ from typing import Any
 
 from umbel.common.contracts import exit_codes
 from umbel.common.contracts.failure_report import DATA, MEMORY
-from umbel.common.contracts.image_pull import PULLING_SECONDS
 from umbel.status import reasons
 from umbel.status.decoder import NOT_ENOUGH
 from umbel_operator.agent.backends.kubernetes import path_check, pod_start
@@ -279,8 +278,8 @@ def _pod_diagnosis(
         return pending
     scheduled_at = scheduled.get("lastTransitionTime")
     seconds_on_node = min(pending_seconds, now - seconds(scheduled_at)) if scheduled_at else pending_seconds
-    is_stuck = has_setup_fault or seconds_on_node >= PULLING_SECONDS
-    diagnosis = pending if is_stuck else while_pulling(pending, pending_seconds)
+    pulling = while_pulling(pending, pending_seconds, seconds_without_node=pending_seconds - seconds_on_node)
+    diagnosis = pending if has_setup_fault else pulling
     return replace(diagnosis, again=min(diagnosis.again or math.inf, pod_start.RECHECK_SECONDS))
 
 

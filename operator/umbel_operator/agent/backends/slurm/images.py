@@ -10,6 +10,7 @@ import secrets
 from collections.abc import Mapping
 from pathlib import Path
 
+from umbel.common.contracts.image_pull import PULLING_SECONDS
 from umbel_operator.agent.backends.slurm.jobs import ImageState, PullImage
 from umbel_operator.agent.backends.slurm.scheduler import command
 from umbel_operator.agent.settings.slurm import SlurmSettings
@@ -17,8 +18,6 @@ from umbel_operator.agent.storage.image_files import ImageFile
 from umbel_operator.agent.values.client_records import Owner
 from umbel_operator.agent.values.federatedclient import FederatedClient
 from umbel_operator.service import logs
-
-PULL_SECONDS = 2 * 3600.0
 
 
 def file_to_pull(state_dir: Path, client: FederatedClient, slurm: SlurmSettings) -> ImageFile | None:
@@ -36,7 +35,7 @@ async def pull(file: ImageFile, slurm: SlurmSettings, environment: Mapping[str, 
     argv = [slurm.container.program, "--silent", "pull", "--disable-cache", str(partial), f"docker://{file.image}"]
     try:
         file.record()
-        done = await command.run(argv, environment={**environment, **slurm.environment}, seconds=PULL_SECONDS)
+        done = await command.run(argv, environment={**environment, **slurm.environment}, seconds=PULLING_SECONDS)
         if done.code == 0:
             partial.rename(file.path)
             return ""
@@ -44,7 +43,7 @@ async def pull(file: ImageFile, slurm: SlurmSettings, environment: Mapping[str, 
     except command.NotInstalled as error:
         cause = f"{error} cannot be run here"
     except command.TimedOut:
-        cause = f"not finished after {PULL_SECONDS:g} s"
+        cause = f"not finished after {PULLING_SECONDS:g} s"
     except OSError as error:
         cause = str(error)
     finally:

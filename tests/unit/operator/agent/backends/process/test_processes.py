@@ -271,10 +271,11 @@ def test_a_process_from_before_a_reboot_is_not_mistaken(tmp_path: Path) -> None:
     assert launcher.observe(tmp_path, "token").leader
 
 
-def test_a_container_that_is_slow_to_start_is_reported_as_a_pull(
-    machine: Machine, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(("seconds", "reason"), [(900, "PullingImage"), (7200, "StillPending")])
+def test_a_container_that_is_slow_to_start_is_reported_as_a_pull_for_two_hours(
+    machine: Machine, monkeypatch: pytest.MonkeyPatch, seconds: int, reason: str
 ) -> None:
     monkeypatch.setattr(machine, "sight", lambda _: launcher.ProcessState(True, True, None, starting=True))
-    machine.now += 900
+    machine.now += seconds
     machine.one_pass()
-    assert machine.said("Ready") == ("False", "PullingImage")
+    assert machine.said("Ready") == ("False", reason)
