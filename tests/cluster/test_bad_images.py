@@ -15,6 +15,7 @@ from unit.operator.agent.silo import client, site_file
 from umbel_operator.agent.backends.kubernetes import manifests
 from umbel_operator.agent.backends.kubernetes.diagnosis import diagnose
 from umbel_operator.agent.values.federatedclient import ServerAddress
+from umbel_operator.api.image_faults import may_have_failed_exec
 
 from .small_workloads import apply, claim, namespace
 from .two_clusters import PATIENCE, Federation, only, well_behaved
@@ -42,7 +43,9 @@ def bad_images(cluster_a: Cluster, tmp_path_factory: pytest.TempPathFactory) -> 
 def test_a_client_waits_with_the_cause(cluster_a: Cluster, image: str, reason: str) -> None:
     def diagnosed() -> str:
         pod = json.loads(cluster_a.kubectl("get", "pod", "client", "-n", where, "-o", "json"))
-        return diagnose([pod], now=time.time()).ready.reason
+        statuses = pod["status"].get("containerStatuses", ())
+        log = cluster_a.kubectl("logs", "client", "-n", where) if any(map(may_have_failed_exec, statuses)) else ""
+        return diagnose([pod], now=time.time(), start_log=log).ready.reason
 
     with namespace(cluster_a) as where:
         asked = client(dataset="named")

@@ -103,7 +103,11 @@ def reconcile(obj: Object, observed: Observed, settings: HubSettings, now: float
     if is_newer(defaults_in(before), than=DEFAULTS_RELEASE) and outcome is None:
         return _plan_newer_job(obj, before, settings, now)
     pod = server_pod.pod_state(
-        observed.pod, observed.config_failures, observed.pod_refused, scaled_down=observed.scaled_down
+        observed.pod,
+        observed.config_failures,
+        observed.pod_refused,
+        scaled_down=observed.scaled_down,
+        last_reason=before.condition(reasons.SERVER_READY).reason,
     )
     pod = with_disruption(pod, obj, observed)
     if observed.placement.holder and not (observed.placement.is_brief and pod.reason in evictions.WAITS):

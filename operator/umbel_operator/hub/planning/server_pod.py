@@ -96,7 +96,7 @@ def _last_end(container: Object) -> int | None:
 
 
 def pod_state(
-    pod: Object | None, config_failures: int = 0, refused: str = "", *, scaled_down: bool = False
+    pod: Object | None, config_failures: int = 0, refused: str = "", *, scaled_down: bool = False, last_reason: str = ""
 ) -> PodState:
     """Derives the server's state from its pod.
 
@@ -104,6 +104,7 @@ def pod_state(
         config_failures: The number of consecutive exits with status 2.
         refused: The API server's message, if it refuses to create the pod.
         scaled_down: Whether somebody else has scaled the server's StatefulSet to zero.
+        last_reason: The reason of the condition ServerReady as it was last reported.
     """
     if pod is None and scaled_down:
         return PodState(reasons.SCALED_DOWN, SCALED_DOWN)
@@ -115,7 +116,8 @@ def pod_state(
     container = _container(pod)
     if image_faults.lacks_umbel(container):
         return PodState(reasons.IMAGE_LACKS_UMBEL, LACKS_UMBEL)
-    if image_faults.has_wrong_architecture(container):  # the job waits, since another node may have the right one
+    # The job waits, since another node may have the right architecture.
+    if image_faults.has_wrong_architecture(container, was_wrong=last_reason == reasons.WRONG_ARCHITECTURE):
         return PodState(reasons.WRONG_ARCHITECTURE, "spec.app.image is not built for the CPU architecture of its node")
     ends = list(_terminations(container))
     fault = _fault(container, ends, config_failures)

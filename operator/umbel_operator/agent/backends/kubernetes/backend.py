@@ -24,7 +24,7 @@ from umbel_operator.agent.backends.kubernetes.client_placement import find_place
 from umbel_operator.agent.backends.kubernetes.disruption_log import DisruptionLog
 from umbel_operator.agent.backends.kubernetes.path_check import AgentImage
 from umbel_operator.agent.backends.kubernetes.pod_client import ClusterObjects, PodClient, job_uid
-from umbel_operator.agent.backends.kubernetes.pod_start import has_setup_fault
+from umbel_operator.agent.backends.kubernetes.pod_start import has_setup_fault, read_start_log
 from umbel_operator.agent.confinement.in_pod import probe_warning
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.settings.site_datasets import SiteDataset
@@ -122,6 +122,7 @@ class KubernetesBackend:
             dataset_volume=next(iter(data_claims), None),
             secret_missing=missing,
             has_setup_fault=await _translated(has_setup_fault(self._api, diagnosis.newest(pods), time.time())),
+            start_log=await _translated(read_start_log(self._api, diagnosis.newest(pods))),
             last_evicted=self._disruptions.last_evicted(name),
             common_labels=self._common_labels,
         )

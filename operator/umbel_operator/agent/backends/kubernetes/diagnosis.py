@@ -43,6 +43,8 @@ def diagnose(
     now: float,
     shares_exceptions: bool = False,
     has_setup_fault: bool = False,
+    start_log: str = "",
+    last_reason: str = "",
 ) -> Diagnosis:
     """Explains from a client's pods why the client is or is not running.
 
@@ -50,6 +52,8 @@ def diagnose(
         unbound: The names of the volumes that are not bound.
         pending_seconds: How long no container has run, as far as the agent has observed.
         has_setup_fault: See `pod_start.has_setup_fault`.
+        start_log: See `pod_start.read_start_log`.
+        last_reason: The reason that was last reported.
     """
     pod = newest(pods)
     if pod is not None and _is_evicted_by_kueue(pod):
@@ -77,7 +81,8 @@ def diagnose(
         return _pending(pending_seconds)
     if queued([pod]):
         return not_ready(reasons.QUEUED, "its pod is waiting for admission by a queue in the silo's cluster")
-    diagnosis = _path_diagnosis(pod) or _image_diagnosis(pod) or _container_diagnosis(pod, now, shares_exceptions)
+    diagnosis = _path_diagnosis(pod) or _image_diagnosis(pod, start_log, last_reason)
+    diagnosis = diagnosis or _container_diagnosis(pod, now, shares_exceptions)
     return diagnosis or _pod_diagnosis(pod, list(unbound), pending_seconds, has_setup_fault, now)
 
 
@@ -181,12 +186,13 @@ def _path_diagnosis(pod: Object) -> Diagnosis | None:
     return None
 
 
-def _image_diagnosis(pod: Object) -> Diagnosis | None:
+def _image_diagnosis(pod: Object, start_log: str, last_reason: str) -> Diagnosis | None:
     """Returns None unless the job's image cannot run on the pod's node."""
     statuses = (probe_status(pod.get("status") or {}), _container(pod))
     if any(map(image_faults.lacks_umbel, statuses)):
         return not_ready(reasons.IMAGE_LACKS_UMBEL, "the image lacks Umbel; build it on Umbel's client image")
-    if any(map(image_faults.has_wrong_architecture, statuses)):
+    was_wrong = last_reason == reasons.WRONG_ARCHITECTURE
+    if any(image_faults.has_wrong_architecture(each, log=start_log, was_wrong=was_wrong) for each in statuses):
         return not_ready(reasons.WRONG_ARCHITECTURE, "the image is not built for the CPU architecture of its node")
     return None
 

@@ -46,6 +46,7 @@ class ClusterObjects:
             exist.
         secret_missing: Whether a Secret of the dataset, or a key in that Secret, does not exist.
         has_setup_fault: Whether the newest pod cannot get its volumes or its network.
+        start_log: See `pod_start.read_start_log`.
         earlier_volume: The claim with the state of the job that this job continues.
         watched_rounds: The `rounds_until_stopped` of the pods as the watch last showed them. The pods may be gone.
         last_evicted: The last evicted pod that the watch has shown. It may be gone too.
@@ -62,6 +63,7 @@ class ClusterObjects:
     dataset_volume: Object | None = None
     secret_missing: bool = False
     has_setup_fault: bool = False
+    start_log: str = ""
     earlier_volume: str = ""
     watched_rounds: Mapping[str, str] = field(default_factory=dict)
     last_evicted: Object | None = None
@@ -328,6 +330,8 @@ class PodClient:
             now=clocks.now,
             shares_exceptions=shares_exceptions(self._client, self._site),
             has_setup_fault=self._objects.has_setup_fault,
+            start_log=self._objects.start_log,
+            last_reason=self._client.condition("Ready").get("reason", ""),
         )
         evicted = self._objects.last_evicted
         diagnosis = disruptions.with_disruptions(

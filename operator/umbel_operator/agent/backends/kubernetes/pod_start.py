@@ -1,14 +1,18 @@
-"""Tells a pod whose image is being pulled from one that cannot get its volumes or its network.
+"""Reads what the status of a pod does not say about its start.
 
-Both have the same status, and only their Events differ.
+Only Events tell a pull from a fault of the volumes or the network. Only the log tells a crash from a program for
+another processor.
 """
 
+import asyncio
+import contextlib
 from collections.abc import Mapping
 from typing import Any
 
 from umbel_operator import kube
 from umbel_operator.agent.decisions.pulling import QUIET_SECONDS
 from umbel_operator.api.conditions import seconds
+from umbel_operator.api.image_faults import may_have_failed_exec
 from umbel_operator.kube.kube import EVENT
 
 SETUP_FAULTS = {
@@ -20,6 +24,8 @@ SETUP_FAULTS = {
 }
 AFTER_SETUP = {"Pulling", "Pulled"}
 RECHECK_SECONDS = 60.0  # Events are not watched
+LOG_BYTES = 512
+LOG_SECONDS = 5.0  # the log comes from the pod's node, which may not answer
 
 
 def is_being_created(pod: Mapping[str, Any]) -> bool:
@@ -51,3 +57,16 @@ async def has_setup_fault(api: kube.Kube, pod: Mapping[str, Any] | None, now: fl
         return False
     reasons = {event.get("reason") for event in events}
     return bool(reasons & SETUP_FAULTS) and not reasons & AFTER_SETUP
+
+
+async def read_start_log(api: kube.Kube, pod: Mapping[str, Any] | None) -> str:
+    """Returns the beginning of the log of a client that may never have started; "" if there is none to be had."""
+    statuses = ((pod or {}).get("status") or {}).get("containerStatuses") or ()
+    if pod is None or not any(status.get("name") == "client" and may_have_failed_exec(status) for status in statuses):
+        return ""
+    metadata = pod["metadata"]
+    with contextlib.suppress(kube.ApiError, TimeoutError):  # the right to read logs is optional
+        async with asyncio.timeout(LOG_SECONDS):
+            blocks = api.read_log(metadata["name"], "client", metadata["namespace"], limit_bytes=LOG_BYTES)
+            return b"".join([block async for block in blocks]).decode(errors="replace")
+    return ""
