@@ -4,7 +4,7 @@ import math
 from dataclasses import dataclass
 from fractions import Fraction
 
-from umbel.common.contracts.gpu_resources import ANY_GPU, WHOLE_GPU
+from umbel.common.contracts.gpu_resources import ANY_GPU, WHOLE_GPU, is_device
 from umbel_operator.agent.decisions.resources import effective, whole_cpus
 from umbel_operator.agent.settings.engines import names_gpus
 from umbel_operator.agent.settings.site import Pods, SiteFile
@@ -126,18 +126,14 @@ def find_unlisted_device(client: FederatedClient, site: SiteFile) -> str | None:
     that have one, and as many of the others as its defaults give to every client.
     """
     pods = site.pods
-    if not any(_is_extended(name) or "gpu" in name.lower() for name in pods.ceilings):  # a misspelled one fails safe
+    if not any(is_device(name) or "gpu" in name.lower() for name in pods.ceilings):  # a misspelled one fails safe
         return None
     defaults = {**pods.defaults.requests, **pods.defaults.limits}
     for name, amount in sorted(pod_resources(client, pods)["limits"].items()):
-        is_unlisted = _is_extended(name) and name not in pods.ceilings and not _is_in_options(name, site)
+        is_unlisted = is_device(name) and name not in pods.ceilings and not _is_in_options(name, site)
         if is_unlisted and parse(amount) > parse(defaults.get(name, 0)):
             return name
     return None
-
-
-def _is_extended(resource: str) -> bool:
-    return "/" in resource and not resource.startswith("umbel.dev/")
 
 
 def _is_in_options(device: str, site: SiteFile) -> bool:

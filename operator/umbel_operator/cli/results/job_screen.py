@@ -29,6 +29,7 @@ from umbel_operator.api.conditions import MESSAGE_CHARACTERS, Condition, seconds
 from umbel_operator.api.job_results import HistoryEntry, MetricEntry
 from umbel_operator.api.job_status import DevicesStatus, FederatedJobStatus, SiloEntry
 from umbel_operator.api.parts import to_json
+from umbel_operator.api.refused_devices import describe_refused_devices
 from umbel_operator.api.stored_status import read_status, read_summary
 from umbel_operator.cli.status_age import WITHOUT_OPERATOR
 from umbel_operator.hub import reasons
@@ -274,6 +275,7 @@ def find_warnings(job: Object) -> Iterator[CodedWarning]:
     if status.malformed:
         yield CodedWarning(MALFORMED_STATUS, printable(f"cannot read {', '.join(status.malformed)}"))
     yield from (CodedWarning(SILO_PROBLEM, text) for text in silo_rows.warnings(rows))
+    yield from (CodedWarning(SILO_PROBLEM, text) for text in describe_refused_devices(job, rows))
     if status.condition(reasons.COMPLETE).reason == reasons.SERVER_EXITED:
         text = "the server's last warnings are unknown, so see in the report whether every round had every silo"
         yield CodedWarning(reasons.SERVER_EXITED, text)

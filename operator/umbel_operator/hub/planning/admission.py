@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 from umbel.common.contracts.absence_timeout import patience_seconds
+from umbel.common.contracts.gpu_resources import is_device
 from umbel.job import FederatedJob
 from umbel.job import Silo as Participant
 from umbel.manifest.attendance import awaits_every_silo
@@ -300,8 +301,7 @@ def _needs(participant: Participant, site: SiloState) -> frozenset[str]:
 
 def _devices(participant: Participant) -> set[str]:
     amounts = {**participant.resources.requests, **participant.resources.limits}
-    devices = {name for name, amount in amounts.items() if "/" in name and str(amount) != "0"}
-    return {name for name in devices if not name.startswith("umbel.dev/")}
+    return {name for name, amount in amounts.items() if is_device(name) and str(amount) != "0"}
 
 
 def _frees_room(participant: Participant, site: SiloState) -> bool:

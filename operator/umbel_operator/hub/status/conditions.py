@@ -37,7 +37,7 @@ def build(view: JobView, pod: PodState, rows: Sequence[SiloEntry]) -> Iterator[C
     yield from _outside_interference(view)
     if view.admission is not None and outcome is None:
         yield view.admission.condition
-    yield from silo_table.conditions(rows, view.before)
+    yield from silo_table.conditions(rows, view)
     yield from _training_warning(view)
     yield from _edits_without_effect(view)
     yield from final_model.conditions(view, rows)

@@ -14,7 +14,8 @@ from umbel.status.categories import Category
 from umbel.status.silos import SiloRow
 from umbel_operator.api.conditions import Condition
 from umbel_operator.api.evictions import OWN_USE
-from umbel_operator.api.job_status import FederatedJobStatus, SiloEntry
+from umbel_operator.api.job_status import SiloEntry
+from umbel_operator.api.refused_devices import describe_refused_devices
 from umbel_operator.hub import reasons
 from umbel_operator.hub.planning.participants import SiloStatus
 from umbel_operator.hub.planning.queued_silos import queued_or_requeuing
@@ -181,7 +182,7 @@ def _state(view: JobView, silo: SiloStatus, server_row: SiloRow) -> str:
     return server_row.state if silo.ready or server_row.state != silo_rows.UNKNOWN else silo_rows.STARTING
 
 
-def conditions(table: Sequence[SiloEntry], before: FederatedJobStatus) -> Iterator[Condition]:
+def conditions(table: Sequence[SiloEntry], view: JobView) -> Iterator[Condition]:
     """Yields SilosFailing once a silo has failed, and SilosMissing if the job has ended without one, or a mistake
     keeps one out."""
     parsed = [row.as_row() for row in table if row.failure or row.reason or row.rounds == silo_rows.NONE]
@@ -190,8 +191,9 @@ def conditions(table: Sequence[SiloEntry], before: FederatedJobStatus) -> Iterat
         worst = next(reason for reason in failure_report.REASONS if any(row.failure == reason for row in failing))
         evictions = (row.reason for row in failing if row.reason in OWN_USE)
         reason = next((row.code for row in failing if row.code), next(evictions, FAILURE_REASONS[worst]))
-        yield Condition(reasons.SILOS_FAILING, "True", reason, "\n".join(silo_rows.warnings(failing)))
-    elif before.condition(reasons.SILOS_FAILING):
+        lines = [*silo_rows.warnings(failing), *describe_refused_devices(view.obj, failing)]
+        yield Condition(reasons.SILOS_FAILING, "True", reason, "\n".join(lines))
+    elif view.before.condition(reasons.SILOS_FAILING):
         yield Condition(reasons.SILOS_FAILING, "False", reasons.RECOVERED)
     # If no silo was in a round, then none was left out: the job has failed, or had nothing to train.
     missing = [row for row in parsed if row.rounds == silo_rows.NONE]

@@ -350,3 +350,12 @@ def test_a_client_without_its_gpu_is_a_warning_until_it_sees_one(is_repaired: bo
     world.settle()
     assert world.said("Complete")[0] == "True"
     assert (warning in screen(world)) != is_repaired
+
+
+def test_a_refused_device_is_named_from_the_manifest() -> None:
+    limits = {"cpu": "2", "umbel.dev/tasks": "2", "amd.com/gpu": "0", "nvidia.com/mig-1g.10gb": "8"}
+    silos = [{"name": silo, "dataset": "ct", "resources": {"limits": limits}} for silo in SILOS]
+    world = undecided("DeviceNotAllowed", silos=silos)
+    named = f"the job requests nvidia.com/mig-1g.10gb in {LAST}, where each device has to be in pods.ceilings"
+    assert named in world.condition("SilosFailing")["message"]
+    assert named in screen(world)
