@@ -9,6 +9,7 @@ from umbel.manifest.attendance import awaits_every_silo
 from umbel.manifest.checks.risks import risks
 from umbel.manifest.read import document
 from umbel.manifest.yaml_io import scalar
+from umbel.runner.planning import job_files
 from umbel.runner.planning.estimate import estimate, model_size
 from umbel.runner.planning.inferences import inferences
 from umbel.runner.planning.noise_plan import noise_plan
@@ -48,6 +49,9 @@ def render_plan(
         text: The manifest's content, if an option has changed it.
         ranks: The number of ranks in each silo, or 0 for the largest number that the manifest requests.
     """
+    if job.spec.model.initial.from_ != "App":
+        job_files.check_script(job, path.resolve().parent)
+        job_files.check_model_file(job, path.resolve().parent)
     given = document(path, text)
     resolved = job.model_dump(mode="json", by_alias=True)
     if not job.spec.rounds.has_quorum:  # saved as a number, it would declare that silos may be dropped

@@ -13,6 +13,13 @@ NEVER = {"spec__evaluation__everyRounds": 0}
 EVERY_ROUND = {"spec__evaluation__everyRounds": 1}
 SAMPLED = {"spec__rounds": {"updates": 3, "selection": "ByExamples"}}
 WEIGHTS = {"spec__strategy__weights": {silo["name"]: 1 for silo in manifest()["spec"]["silos"]}}
+
+
+def with_gpus(amount: str) -> dict[str, Any]:
+    first, *others = manifest()["spec"]["silos"]
+    return {"spec__silos": [first | {"resources": {"limits": {"cpu": "500m", "nvidia.com/gpu": amount}}}, *others]}
+
+
 # The refused field, the settings, and the change that the refusal asks for.
 CASES = [
     ("rounds.stopWhen.plateau", PLATEAU, {"spec__metrics": [{"name": "auc", "better": "Higher"}]}),
@@ -25,6 +32,12 @@ CASES = [
         "rounds.total",
         {"spec__app": {"script": "train.py"}, "spec__results__compareWith": ["Alone"]},
         {"spec__rounds__total": 80},
+    ),
+    *(("silos[0].resources.limits", with_gpus(amount), with_gpus("2000m")) for amount in ("0.5", "1500m", "1e-99")),
+    (
+        "server.resources.requests",
+        {"spec__server__resources": {"requests": {"amd.com/gpu": "0.5"}}},
+        {"spec__server__resources": {"requests": {"amd.com/gpu": "1"}}},
     ),
 ]
 

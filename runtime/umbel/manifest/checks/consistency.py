@@ -355,5 +355,5 @@ CHECKS = (
 # does not have them.
 CHECKS_SINCE: dict[str, tuple[Callable[[Spec], Iterable[Fault]], ...]] = {
     "0.11": (wrong_results.refusals, printed_names.refusals, _noisy_means),
-    "0.12": (_unreleasable_metrics, wrong_results.survival_grids),
+    "0.12": (_unreleasable_metrics, wrong_results.survival_grids, wrong_results.fractions_of_devices),
 }

@@ -6,9 +6,11 @@ They apply only to new jobs. The CRD has no rules for them, because it cannot te
 from collections.abc import Iterator
 
 from umbel.common.contracts.gain_baselines import needs_trials
+from umbel.common.contracts.gpu_resources import is_device
 from umbel.manifest import strategies
 from umbel.manifest.checks.privacy_conflicts import MEMBER
 from umbel.manifest.errors import Fault
+from umbel.manifest.fields import quantity
 from umbel.manifest.fields.job import Spec
 
 
@@ -25,6 +27,27 @@ def survival_grids(spec: Spec) -> Iterator[Fault]:
             fault = "is missing, and a grid that is coarser than the times would overestimate survival"
             remedy = f"set it to the unit in which {step.survival.time} is recorded, such as 1 for whole days"
             yield Fault(f"spec.analysis.steps[{number}].survival.resolution", fault, remedy)
+
+
+def fractions_of_devices(spec: Spec) -> Iterator[Fault]:
+    """Kubernetes refuses such a pod, and the other backends would round the amount down."""
+    parts = {f"silos[{number}]": silo.resources for number, silo in enumerate(spec.silos)}
+    parts["server"] = spec.server.resources
+    if spec.silo_selector and spec.silo_selector.resources:
+        parts["siloSelector"] = spec.silo_selector.resources
+    for part, resources in parts.items():
+        for group, amounts in (("requests", resources.requests), ("limits", resources.limits)):
+            for name, amount in amounts.items():
+                if is_device(name) and not _is_whole(amount):
+                    remedy = "request whole devices, or a resource by which the site offers a GPU's slices"
+                    yield Fault(f"spec.{part}.resources.{group}", f"cannot have {amount} of {name}", remedy)
+
+
+def _is_whole(amount: str) -> bool:
+    try:
+        return quantity.parse(amount).is_integer()
+    except ValueError:  # an extreme exponent, which the API server lets through
+        return False
 
 
 def _plateau(spec: Spec) -> Iterator[Fault]:
