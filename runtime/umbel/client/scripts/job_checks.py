@@ -93,8 +93,10 @@ def _check_frozen(started: LoopReached, digests: Mapping[str, str]) -> None:
     if other:
         raise OtherModel(
             f"{started.place}: this silo's frozen weights do not match the job's ({len(other)} of {len(digests)} "
-            f"differ, {other[0]!r} first); load the same weights in every silo, or set a seed before creating them; "
-            "if their type depends on the device, run `umbel initial` on a machine like the silos'"
+            f"differ, {other[0]!r} first); if the script loads them from a folder of the silo, put the revision there "
+            "that the job's author has used, or have the author run `umbel initial` again with this one; if they are "
+            "random, set a seed before creating them; if their type depends on the device, run `umbel initial` on a "
+            "machine like the silos'"
         )
 
 
