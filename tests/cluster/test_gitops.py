@@ -153,6 +153,8 @@ def continue_a_running_job(platform: Platform) -> None:
 
 
 def fetch_the_model(platform: Platform) -> None:
+    template = platform.folder / "hub/reader-pod.tmpl"
+    template.write_text(template.read_text().replace("registry.example.org/fl/umbel-control:VERSION", images.CONTROL))
     printed = platform.run_from_guide("kubectl get fj digits-2")
     assert "model.safetensors: OK" in printed
     file = platform.folder / "model.safetensors"
