@@ -64,6 +64,7 @@ not_in_nav: |
 nav:
   - Home:
       - index.md
+      - topics.md
       - how-it-works.md
       - tutorial.md
       - demo.md
@@ -100,6 +101,7 @@ nav:
           - train/metrics.md
           - train/early-stopping.md
           - train/tracking.md
+          - train/object-store.md
           - train/pipelines.md
           - train/nightly.md
           - train/other-machines.md

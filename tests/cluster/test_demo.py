@@ -86,7 +86,9 @@ def test_the_tutorial_on_a_cluster(shell: Shell) -> None:
     start, *commands, end = map(as_in_this_test, tutorial.steps(tutorial.ON_A_CLUSTER))
     printed = shell.run(start)
     check_what_is_printed(printed)
-    for command in commands:
+    save_analysis, submit_analysis = tutorial.steps(tutorial.ANALYSIS)
+    copy.shell(save_analysis, shell.folder)
+    for command in [*commands, submit_analysis]:
         shell.run(command)
     check_the_tutorials_results(shell)
     check_an_authors_loop(shell)

@@ -54,5 +54,5 @@ def test_the_tutorial_installs_what_its_steps_need(home: Path) -> None:
     said = type_commands([*PROMPTED.findall(page), *tutorial.steps(page), "command -v umbel"], home)
 
     assert said.splitlines()[-1] == f"{home}/umbel-venv/bin/umbel"
-    assert (home / "clone/runs/birds/report.html").is_file()
+    assert (home / "clone/runs/first/report.html").is_file()
     assert (home / "clone/runs/penguins/model.safetensors").is_file()

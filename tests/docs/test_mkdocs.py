@@ -52,7 +52,7 @@ def test_a_broken_link_fails_the_build(link: str, tmp_path: Path, caplog: pytest
     assert f"'{link}'" in caplog.text
 
 
-def test_the_index_links_every_page() -> None:
-    indexed = {link.partition("#")[0] for link in links(ROOT / "docs/index.md")}
+def test_the_index_and_its_tables_link_every_page() -> None:
+    indexed = {link.partition("#")[0] for page in ("index.md", "topics.md") for link in links(ROOT / "docs" / page)}
     manual = {page.relative_to(ROOT / "docs").as_posix() for page in (ROOT / "docs").rglob("*.md")}
     assert {page for page in manual if not page.startswith("runbooks/")} - indexed == {"index.md"}

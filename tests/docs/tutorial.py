@@ -1,4 +1,4 @@
-"""The tutorial as shell commands."""
+"""The tutorial, and the analysis that runs on the same demo, as shell commands."""
 
 import re
 from pathlib import Path
@@ -11,6 +11,7 @@ from .text import FENCE, ROOT, root_commands
 
 PAGE = (ROOT / "docs/tutorial.md").read_text("utf-8")
 ON_ONE_MACHINE, ON_A_CLUSTER = PAGE.split("\n## 6. ")
+ANALYSIS = (ROOT / "docs/analyze/analytics.md").read_text("utf-8").split("\n## Run it on a hub")[1].split("\n## ")[0]
 FILE = re.compile(r"(Save\sit\sas|Append\sthis\sto)\s`([^`]+)`:\s+$")
 
 

@@ -25,7 +25,7 @@ from .table import IMAGE, SILOS
 
 pytestmark = [pytest.mark.api, pytest.mark.process]
 
-PAGE = ROOT / "docs/train/kubernetes.md"
+PAGE = ROOT / "docs/train/compare.md"
 RATES = (0.1, 0.3)
 
 
