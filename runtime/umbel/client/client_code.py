@@ -18,7 +18,7 @@ from umbel.client.roles import (
 from umbel.frameworks.common.adapter import Adapter
 from umbel.sdk.api import Client, Unsuitable
 from umbel.sdk.context import Context
-from umbel.tensors.layout import Array
+from umbel.tensors.checkpoint_names import ConvertedCheckpoint
 
 
 class ClientCode(JobCode):
@@ -66,5 +66,5 @@ class ClientModelMaker(ModelMaker):
             if made:
                 self._client.check_model(job, zeros)
 
-    def convert(self, files: Sequence[Path]) -> tuple[dict[str, Array], bool] | None:
+    def convert(self, files: Sequence[Path]) -> ConvertedCheckpoint | None:
         return self._client.converted(files) if isinstance(self._client, Adapter) else None

@@ -17,7 +17,8 @@ from umbel.privacy.dp_sgd import DpSgd
 from umbel.sdk.api import Client, Unsuitable
 from umbel.sdk.context import Context
 from umbel.sdk.reported_metrics import Remark
-from umbel.tensors.layout import Array, Layout
+from umbel.tensors.checkpoint_names import ConvertedCheckpoint
+from umbel.tensors.layout import Layout
 
 TO_EVALUATE = "or to only evaluate, set role: Evaluate on every silo and set spec.rounds.total to 0"
 
@@ -101,7 +102,7 @@ class ModelMaker(ABC):
     def check_initial_evaluation(self) -> None:  # noqa: B027  # every client can
         """Checks that the code can evaluate the model that `initial` has returned."""
 
-    def convert(self, files: Sequence[Path]) -> tuple[dict[str, Array], bool] | None:
+    def convert(self, files: Sequence[Path]) -> ConvertedCheckpoint | None:
         """See `Adapter.converted`."""
         return None
 

@@ -3,6 +3,7 @@
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable
+from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -23,6 +24,21 @@ log = logging.getLogger("umbel.client")
 INLINE_ANSWER = 48 * 1024  # bytes; a message of a session has at most 64 KiB
 
 
+class QuestionId(NamedTuple):
+    """What all attempts of one question have in common."""
+
+    epoch: int
+    number: int
+
+
+class Download(NamedTuple):
+    """The unfinished download of a question's payload."""
+
+    question_id: QuestionId
+    request: pb.GetModelRequest
+    payload: NDArray[np.uint8]
+
+
 class Replies:
     """The work on a question goes on without a session, and serves every attempt of that question."""
 
@@ -33,10 +49,10 @@ class Replies:
         self._subject = b""  # under masks: the digest of the question
         self._code = code
         self._backoff = backoff
-        self._question = (0, 0)  # epoch and number
+        self._question_id: QuestionId | None = None  # of `_subject` and `_answer`
         self._answer: asyncio.Future[Answer | Refusal] | None = None
         # A transport notes in a request or a header how far it has come, so the next try gets the same one.
-        self._download: tuple[tuple[int, int], pb.GetModelRequest, NDArray[np.uint8]] | None = None
+        self._download: Download | None = None
         self._header = pb.UpdateHeader()
 
     async def reply(self, link: Link, job: str, question: pb.Question) -> None:
@@ -55,9 +71,10 @@ class Replies:
             return Refusal("UnknownQuestion")
         if max(question.length, len(question.payload)) > MAX_PAYLOAD:
             return Refusal("PayloadTooLarge", f"a silo accepts at most {MAX_PAYLOAD >> 20} MiB")
-        if self._answer is None or self._question != (question.epoch, question.number):
+        question_id = QuestionId(question.epoch, question.number)
+        if self._answer is None or self._question_id != question_id:
             payload = await self._payload(link, job, question)
-            self._question = question.epoch, question.number
+            self._question_id = question_id
             self._subject = self._aggregation.subject_of(question.name, payload)
             self._answer = asyncio.ensure_future(self._code.answer(job, question.name, payload))
         return await shielded(self._answer)
@@ -85,13 +102,14 @@ class Replies:
     async def _payload(self, link: Link, job: str, question: pb.Question) -> bytes:
         if len(question.payload) == question.length:
             return question.payload
-        if self._download is None or self._download[0] != (question.epoch, question.number):
+        question_id = QuestionId(question.epoch, question.number)
+        if self._download is None or self._download.question_id != question_id:
             request = pb.GetModelRequest(job_uid=job, model_version=question.number)
-            self._download = (question.epoch, question.number), request, np.empty(question.length, np.uint8)
-        _, request, into = self._download
-        await link.connection.get_model(request, into)
+            self._download = Download(question_id, request, np.empty(question.length, np.uint8))
+        download = self._download
+        await link.connection.get_model(download.request, download.payload)
         self._download = None
-        return into.tobytes()
+        return download.payload.tobytes()
 
     async def _upload(self, link: Link, job: str, question: pb.Question, body: bytes) -> bool:
         async def data() -> AsyncIterator[Bytes]:

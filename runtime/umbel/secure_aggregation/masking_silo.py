@@ -76,9 +76,7 @@ class OpenSum:
     Attributes:
         sum: The silo's keys and shares. It is None once the silo has left the sum, so that the secrets are gone.
         answers: The silo's replies, by the digest of the server's message.
-        training_steps: ``[done, planned]`` for the training behind the update. A training that was stopped without
-            counting its steps has a third element. The list is empty for other kinds of sums. The journal stores it as
-            it is.
+        training_steps: The `encode_steps` of the training behind the update. It is empty for other kinds of sums.
         settings_digest: See `digest_settings`.
         metrics: The metrics that the silo adds, if this is a sum of metrics.
     """

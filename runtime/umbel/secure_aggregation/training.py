@@ -14,6 +14,7 @@ from umbel.core.task_batch import JoinedJob
 from umbel.secure_aggregation import server_parameters
 from umbel.secure_aggregation.identity import Objection
 from umbel.secure_aggregation.masking_silo import MaskingSilo, OpenSum, PendingMetrics, token_of
+from umbel.secure_aggregation.unmasking_journal import encode_steps
 from umbel.secure_aggregation.update_words import Frames, UnfitUpdate, UpdateWords, layout_digest
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.closing_updates import read_closing, write_closing
@@ -67,12 +68,7 @@ def mask_update(
         raise Objection("a sum of half-precision updates with unequal weights could reveal individual updates")
     words = UpdateWords(silo.terms, query, context, silo=silo.silo, header=header, frames=frames)
     open_sum.settings_digest = server_parameters.digest_settings(silo.terms, context, task)
-    open_sum.training_steps = [header.steps_done, header.steps_planned]
-    # If a stopped training has not counted its steps, its progress is unknown. A third element keeps a later, full
-    # training from matching it in the journal. Two stopped trainings would match, but the client sends no partial
-    # result of a repeated training.
-    if stopped and not header.steps_done:
-        open_sum.training_steps.append(1)
+    open_sum.training_steps = encode_steps(done=header.steps_done, planned=header.steps_planned, stopped=stopped)
     blocks = silo.mask(open_sum, model_digest, words.blocks, words.long_numbers)
     metrics = dict(header.scalars)
     if task.training_loss:

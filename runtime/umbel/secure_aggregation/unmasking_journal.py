@@ -15,6 +15,18 @@ from dataclasses import asdict, dataclass
 from umbel.wire import umbel_pb2 as pb
 
 UPLOAD = "upload/"  # before the key of an update that the silo has sent
+STOPPED_UNCOUNTED = 1  # after the steps of a training that was stopped without counting them
+
+
+def encode_steps(*, done: int, planned: int, stopped: bool) -> list[int]:
+    """Returns a training's steps as the journal stores and compares them.
+
+    If a stopped training has not counted its steps, its progress is unknown. A mark keeps a later, full training from
+    matching it. Two stopped trainings would match, but the client sends no partial result of a repeated training.
+    """
+    if stopped and not done:
+        return [done, planned, STOPPED_UNCOUNTED]
+    return [done, planned]
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,7 +36,7 @@ class JournalEntry:
     Attributes:
         survivors: The silos in the sum, with their numbers of examples.
         numbers: The other inputs of the strategy's weights: the mean planned steps, and the strategy's state.
-        steps: This silo's training steps. See `OpenSum.training_steps`.
+        steps: This silo's training steps. See `encode_steps`.
     """
 
     round: int

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import NamedTuple
 
 import numpy as np
 
@@ -9,6 +10,18 @@ from umbel.tensors.layout import Array
 
 BLOCK = 2**20  # values that are compared at once, since the arrays may be mapped files
 INDEX = re.compile(r"(?<![^.])\d+(?=\.)")  # of a layer, as in "encoder.layers.3.weight"
+
+
+class ConvertedCheckpoint(NamedTuple):
+    """What a model's library makes of a checkpoint.
+
+    Attributes:
+        renamed: The tensors that the checkpoint has under other names, by their names in the model.
+        is_all_expected: Whether the library expects every tensor of the checkpoint, or knows it to be obsolete.
+    """
+
+    renamed: dict[str, Array]
+    is_all_expected: bool
 
 
 def without_prefix(arrays: Mapping[str, Array], names: set[str], aliases: Mapping[str, str]) -> Mapping[str, Array]:

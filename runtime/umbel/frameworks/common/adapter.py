@@ -21,6 +21,7 @@ from umbel.sdk.loaders import is_iterator, length_of, passes_of
 from umbel.sdk.reported_metrics import Remark, with_declared_names
 from umbel.sdk.solver_check import UNSEEN_STEPS, is_normalized
 from umbel.sdk.step_counter import TimeUp
+from umbel.tensors.checkpoint_names import ConvertedCheckpoint
 
 Train = Callable[..., Any]  # (model, batches) or (model, batches, ctx)
 Evaluate = Callable[..., Mapping[str, float]]
@@ -173,9 +174,8 @@ class Adapter(Client):
             Unsupported: The adapter cannot train in this job.
         """
 
-    def converted(self, files: Sequence[Path]) -> tuple[dict[str, Any], bool] | None:
-        """Returns the checkpoint's tensors that the framework has renamed, and whether it has no unexpected ones; or
-        None if the framework reads no checkpoints. It is called after `initial`. Raises Unsupported."""
+    def converted(self, files: Sequence[Path]) -> ConvertedCheckpoint | None:
+        """Lets the framework read a checkpoint, after `initial`. Returns None if it reads none. Raises Unsupported."""
         return None
 
     def check_model(self, job: Context, zeros: Collection[str] | None = None) -> None:

@@ -44,6 +44,7 @@ from umbel.sdk.call import RUNNING_WORKERS
 from umbel.sdk.context import Context, call_of, changed, rehearsing, seed_call
 from umbel.sdk.reported_metrics import Remark
 from umbel.sdk.seeding import seed_globals
+from umbel.tensors.checkpoint_names import ConvertedCheckpoint
 
 if TYPE_CHECKING:
     from umbel.frameworks.torch.dp_sgd.training import PrivateTraining
@@ -160,7 +161,7 @@ class TorchAdapter(Adapter, ModelBuilder):
     def build_model(self, ctx: Context) -> torch.nn.Module:
         return self._managed_module(self._same_context(ctx)).module
 
-    def converted(self, files: Sequence[Path]) -> tuple[dict[str, Any], bool] | None:
+    def converted(self, files: Sequence[Path]) -> ConvertedCheckpoint | None:
         return pretrained.convert_checkpoint(self._module_slot[0].module, files)
 
     def check_dp_sgd(self, ctx: Context) -> str:
