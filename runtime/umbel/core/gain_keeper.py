@@ -28,7 +28,7 @@ NO_VALUE = "the metric has no published value for the last model"
 NO_DIRECTION = "spec.metrics does not say which values of the metric are better"
 SOURCES = {
     ALONE: "a shared trial that fits (`umbel agent try --train --share`)",
-    BEST_ALONE: "a shared trial that fits (`umbel agent try --train --share`, with Umbel 0.8 or newer)",
+    BEST_ALONE: "a shared trial that fits (`umbel agent try --train --share`)",
     INITIAL: "the initial model",
 }
 

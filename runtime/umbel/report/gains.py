@@ -16,8 +16,8 @@ METHOD = (
     "spec.metrics. Improvements are counted only if the job specifies whether higher or lower values are better."
 )
 BLURRED = (
-    "Umbel 0.8 and newer multiplies each silo's difference by a secret random factor between 0.95 and 1.05, which "
-    "hides that silo's value and has no bias."
+    "Umbel multiplies each silo's difference by a secret random factor between 0.95 and 1.05, which hides that silo's "
+    "value and has no bias."
 )
 NOT_BLURRED = (
     "Umbel 0.7 computed these gains without blurring, so their digits can reveal each silo's value. Repeat the job "

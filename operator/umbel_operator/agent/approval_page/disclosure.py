@@ -182,7 +182,7 @@ def _counted(terms: JobTerms | None, site: SiteFile, request: ApprovalRequest) -
         )
     if terms.program:
         return "Persons: the thresholds count each once, however many rows they have. Their identifiers stay here."
-    return f"The preparation counts persons, from Umbel 0.5 on. The thresholds of the training and its metrics {rows}"
+    return f"The preparation counts persons. The thresholds of the training and its metrics {rows}"
 
 
 def _smallest_part(terms: JobTerms) -> str:

@@ -13,7 +13,7 @@ BASELINES = {
 def _describe_blur(party: str) -> str:
     """Returns sentences without the last period."""
     return (
-        f"If it runs Umbel 0.8 or newer, {party} blurs each difference by a secret factor between 0.95 and 1.05. "
+        f"{party} blurs each difference by a secret factor between 0.95 and 1.05. "
         "Without that, the published digits can reveal this silo's own value. Even with blurring, that value can "
         "still be narrowed down if most other silos have no difference"
     )
@@ -30,10 +30,10 @@ def describe_comparison(terms: JobTerms, silo: str) -> str:
     elif terms.secure_aggregation:
         who_sees = (
             f"That is masked: the hub's server sees only sums over at least {needed} silos, and how many take part. "
-            f"{_describe_blur('the client of this silo')}, or by a server that sees a hundred equal evaluations."
+            f"{_describe_blur('The client of this silo')}, or by a server that sees a hundred equal evaluations."
         )
     else:
-        who_sees = f"The hub's server sees this silo's own values for these models. {_describe_blur('the server')}."
+        who_sees = f"The hub's server sees this silo's own values for these models. {_describe_blur('The server')}."
     return (
         f"With each evaluation, this silo reports for each metric how much the job's model differs from {baselines}. "
         f"It also reports which is better, without sending a model. {who_sees} For the last model, the hub publishes "

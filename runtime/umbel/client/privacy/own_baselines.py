@@ -31,7 +31,7 @@ log = logging.getLogger("umbel.client")
 INITIAL_FILE = "initial-metrics.json"
 SOURCES = {
     ALONE: "shared trial with the job's settings",
-    BEST_ALONE: "shared trial of Umbel 0.8 or newer with the job's settings",
+    BEST_ALONE: "shared trial with the job's settings",
     INITIAL: "evaluation of the initial model",
 }
 
