@@ -60,8 +60,6 @@ PATHS = {
     # These are only looked for, since importing them would import their frameworks.
     **dict.fromkeys(("jax", "keras", "sklearn", "torch"), ""),
 }
-# Earlier releases had these without an underscore, but their manuals left them out.
-NEVER_OFFERED = {"umbel.Context.turn_to"}
 UNEVALUATED = annotationlib.Format.STRING  # an annotation may name a class that only type checkers import
 
 
@@ -132,7 +130,7 @@ def members(path: str, value: Any) -> Iterator[str]:
         yield from (f"{path}({name})" for name in parameters if name != "self" and not name.startswith("_"))
     if inspect.isclass(value):
         for name in {*dir(value), *annotationlib.get_annotations(value, format=UNEVALUATED)} - set(dir(object)):
-            if not name.startswith("_") and f"{path}.{name}" not in NEVER_OFFERED:
+            if not name.startswith("_"):
                 yield f"{path}.{name}"
                 yield from members(f"{path}.{name}", getattr(value, name, None))
 

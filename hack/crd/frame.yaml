@@ -73,7 +73,6 @@ spec:
                   type: string
             spec: {}  # generated
             status:
-              # It must have no default: `umbel hub restore` of 0.5 restores a status only into a job that has none.
               x-kubernetes-validations:
               - rule: "!has(oldSelf.completionTime) || (has(self.completionTime) && self.completionTime == oldSelf.completionTime)"
                 message: the job has ended for good; to run it again, delete it and apply it again

@@ -102,7 +102,7 @@ def add_silo(api: _api.Api, name: str) -> None:
 
     async def send() -> None:
         hub = kube.Kube.from_kubeconfig(access)
-        identity = {"namespace": f"umbel-silo-{name}", "holder": "agent", "version": "0.10.0", "backend": "kubernetes"}
+        identity = {"namespace": f"umbel-silo-{name}", "holder": "agent", "version": "0.11.0", "backend": "kubernetes"}
         lease = heartbeat.lease(**identity, datasets=["digits"], now=hub.now())
         try:
             await hub.apply(lease, manager="umbel-agent")

@@ -36,7 +36,7 @@ def silo(name: str, labels: dict[str, str] | None = None, **spec: Any) -> list[d
 
 def report(name: str, *datasets: str) -> dict[str, Any]:
     """Writes the report of the silo's agent."""
-    return heartbeat.lease(names.silo_namespace(name), "it", "0.10.0", "process", datasets, time.time())
+    return heartbeat.lease(names.silo_namespace(name), "it", "0.11.0", "process", datasets, time.time())
 
 
 def apply(api: Api, *objects: dict[str, Any]) -> None:
@@ -113,7 +113,7 @@ def test_an_agent_may_report_less_or_more_than_the_hub_knows(api: Api, operator:
     apply(api, *(obj for name in ("terse", "wordy", "absent") for obj in silo(name)))
     beats, wordy = report("terse"), report("wordy", "digits")
     del beats["metadata"]["annotations"]
-    wordy["metadata"]["annotations"][names.AGENT_REPORT] = '{"datasets":["digits"],"version":"0.10.0","regions":[1]}'
+    wordy["metadata"]["annotations"][names.AGENT_REPORT] = '{"datasets":["digits"],"version":"0.11.0","regions":[1]}'
     apply(api, beats, wordy)
     operator.start()
     apply(api, manifest("mixed", ["terse", "wordy", "absent"]))
@@ -132,7 +132,7 @@ def test_an_agent_may_report_less_or_more_than_the_hub_knows(api: Api, operator:
     shown = {name: (api.client.find(f"{UMBEL}/silos/{name}") or {})["status"] for name in ("terse", "wordy")}
     assert [found["conditions"][0]["reason"] for found in shown.values()] == ["AgentAlive", "AgentAlive"]
     assert "datasets" not in shown["terse"]
-    assert (shown["wordy"]["datasets"], shown["wordy"]["agentVersion"]) == (["digits"], "0.10.0")
+    assert (shown["wordy"]["datasets"], shown["wordy"]["agentVersion"]) == (["digits"], "0.11.0")
     delete(api, "mixed")
     until(lambda: gone(api, "mixed") and not clients(api, "mixed"), "deleted")
 

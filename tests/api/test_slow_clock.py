@@ -23,7 +23,7 @@ def test_an_agent_with_a_slow_clock_is_alive(api: Api, operator: Operator) -> No
     def alive() -> bool:
         """Sends one more heartbeat, then checks whether the silo counts as alive."""
         now = time.time() - SLOW_SECONDS
-        lease = heartbeat.lease(names.silo_namespace(SILO), "agent", "0.10.0", "process", ["digits"], now)
+        lease = heartbeat.lease(names.silo_namespace(SILO), "agent", "0.11.0", "process", ["digits"], now)
         beat(api.client, lease)
         found = api.client.find(f"{UMBEL}/silos/{SILO}") or {}
         conditions = (found.get("status") or {}).get("conditions") or ()

@@ -186,7 +186,7 @@ def test_the_health_of_a_silo_follows_its_life(api: Api, tmp_path: Path) -> None
 
     def report(seconds_ago: float) -> None:
         sent = time.time() - seconds_ago
-        beat(api.client, heartbeat.lease(names.silo_namespace(name), "agent", "0.10.0", "process", ["digits"], sent))
+        beat(api.client, heartbeat.lease(names.silo_namespace(name), "agent", "0.11.0", "process", ["digits"], sent))
 
     assert health(silo)[0] == "Progressing"
     with contextlib.suppress(ClusterError):  # Helm may look before or after the operator does

@@ -23,10 +23,10 @@ LOADING = {  # heading -> what the block leaves
     "NumPy": "parameters",
 }
 CLIENTS = {
-    "PyTorch": "tests/released/547be614/frameworks/torch.py",
+    "PyTorch": "tests/released/c16113df/frameworks/torch.py",
     "scikit-learn": "examples/frameworks/sklearn/client.py",
-    "JAX": "tests/released/547be614/frameworks/jax.py",
-    "Keras": "tests/released/547be614/frameworks/keras.py",
+    "JAX": "tests/released/c16113df/frameworks/jax.py",
+    "Keras": "tests/released/c16113df/frameworks/keras.py",
     "NumPy": "examples/frameworks/numpy/client.py",
 }
 EXAMPLES = {"PyTorch": "torch", "scikit-learn": "sklearn", "JAX": "jax", "Keras": "keras", "NumPy": "numpy"}

@@ -1,4 +1,4 @@
-"""A hub is upgraded from 0.10.0 while its jobs train. The API server is real, and so is each release's code."""
+"""A hub is upgraded from 0.11.0 while its jobs train. The API server is real, and so is each release's code."""
 
 import contextlib
 import json
@@ -12,9 +12,11 @@ from api.operator_process import ROOT, Operator, clients, condition, status
 from commands import umbel
 from manifests import job_manifest
 from released.installed import CLIENT, UNSUPPORTED, python_path_of
-from released.releases import HERE, taken_from
+from released.releases import PREVIOUS, taken_from
 from umbel_cluster import charts
 from umbel_cluster.api import Api, serving
+
+from umbel.manifest.migration import DEFAULTS_OF_0_10
 
 from .hub_with_agents import HubWithAgents
 from .server_pods import ServerPod, running_servers
@@ -22,15 +24,14 @@ from .table import POLICY, Object
 
 pytestmark = [pytest.mark.api, pytest.mark.process]
 
-OLDEST = HERE / "547be614"  # 0.10.0, the last hub that runs beside the unsupported 0.9.0
 ROUNDS = 5
-SILOS = ("east", "north", "south")  # their agents and clients have 0.10.0
-LATE, EARLY = "late", "early"  # their agents have 0.9.0 and today's release
+SILOS = ("east", "north", "south")  # their agents and clients have 0.11.0
+LATE, EARLY = "late", "early"  # their agents have 0.10.0 and today's release
 IMAGES = {name: f"registry.example.org/{name}@sha256:" + "0" * 64 for name in ("unsupported", "previous", "today")}
 
 
 class UpgradedHub(HubWithAgents):
-    """A hub that runs 0.10.0 or today's release. ``paths`` has the PYTHONPATH of each name in `IMAGES`."""
+    """A hub that runs 0.11.0 or today's release. ``paths`` has the PYTHONPATH of each name in `IMAGES`."""
 
     def __init__(self, api: Api, folder: Path, servers: dict[str, ServerPod], paths: dict[str, str]) -> None:
         super().__init__(api, folder, servers)
@@ -65,6 +66,16 @@ class UpgradedHub(HubWithAgents):
         }
         self.apply(job_manifest(name, spec | more))
 
+    def submit_as_begun_under_0_10(self, name: str) -> None:
+        """A hub of 0.11.0 runs an image of 0.10.0 only for a job whose status has that release's defaults."""
+        self.operator.kill()
+        self.submit(name, "unsupported", SILOS)
+        self.patch(name, {"status": {"defaults": DEFAULTS_OF_0_10}}, "--subresource=status")
+        self.operator.start()
+
+    def patch(self, job: str, change: Object, *options: str) -> None:
+        self.api.kubectl("patch", "federatedjob", job, "--type=merge", "-p", json.dumps(change), *options)
+
     def await_round(self, job: str, number: int) -> None:
         self.until(lambda: status(self.api, job).get("round", {}).get("number") == number, f"round {number} of {job}")
 
@@ -94,11 +105,11 @@ def hub(tmp_path_factory: pytest.TempPathFactory) -> Iterator[UpgradedHub]:
     folder = tmp_path_factory.mktemp("hub")
     (folder / "code").mkdir()
     (folder / "code/client.py").write_text(CLIENT)
-    paths = {"previous": python_path_of(OLDEST, folder / "previous"), "today": ""}
+    paths = {"previous": python_path_of(PREVIOUS, folder / "previous"), "today": ""}
     paths["unsupported"] = python_path_of(UNSUPPORTED, folder / "unsupported")
     images = {IMAGES[name]: os.pathsep.join(filter(None, [path, str(folder / "code")])) for name, path in paths.items()}
-    taken_from(OLDEST, "crds", folder / "previous")
-    chart = taken_from(OLDEST, "helm", folder / "previous") / "umbel-hub"
+    taken_from(PREVIOUS, "crds", folder / "previous")
+    chart = taken_from(PREVIOUS, "helm", folder / "previous") / "umbel-hub"
     with serving(tmp_path_factory.mktemp("api")) as api, contextlib.ExitStack() as stack:
         api.kubectl("apply", "--server-side", "-f", "-", input=charts.account(charts.HUB, "umbel-system"))
         # The Deployment's pod finds no node. It only tells the commands the hub's version.
@@ -117,16 +128,16 @@ def hub(tmp_path_factory: pytest.TempPathFactory) -> Iterator[UpgradedHub]:
 def check_commands_before_the_upgrade(hub: UpgradedHub) -> None:
     for command in ("status", "check"):
         output = umbel("hub", command, "--kubeconfig", hub.api.kubeconfig)
-        assert f"the agent of {LATE} has Umbel 0.9.0, and needs 0.10 or newer" in output
+        assert f"the agent of {LATE} has Umbel 0.10.0, and needs 0.11 or newer" in output
         assert f"the agent of {EARLY} has Umbel " in output
-        assert "but the hub has 0.10.0" in output
+        assert "but the hub has 0.11.0" in output
         assert output.count("the agent of") == 2
 
 
 def check_refused_server(hub: UpgradedHub) -> None:
     hub.await_reason("old", "Progressing", "VersionMismatch")
     hub.until(lambda: not hub.has_server("old"), "the end of the old server")
-    message = "the server in spec.app.image has Umbel 0.9 or older, and needs 0.10 or newer;"
+    message = "the server in spec.app.image has Umbel 0.10 or older, and needs 0.11 or newer;"
     assert condition(hub.api, "old", "Progressing")["message"].startswith(message)
     assert [client["spec"]["desiredState"] for client in clients(hub.api, "old")] == ["Suspended"] * 3
     assert status(hub.api, "old")["round"]["number"] == 2
@@ -135,7 +146,7 @@ def check_refused_server(hub: UpgradedHub) -> None:
 
 def check_refused_agent(hub: UpgradedHub) -> None:
     hub.submit("new", "today", (SILOS[0], EARLY, LATE))
-    message = f"{LATE}: VersionMismatch (its agent has Umbel 0.9.0, and needs 0.10 or newer)"
+    message = f"{LATE}: VersionMismatch (its agent has Umbel 0.10.0, and needs 0.11 or newer)"
     hub.until(lambda: condition(hub.api, "new", "SilosReady").get("message") == message, "the agent's refusal")
     assert {client["spec"]["silo"] for client in clients(hub.api, "new")} == {SILOS[0], EARLY}
     hub.upgrade_agent(LATE)
@@ -146,8 +157,8 @@ def check_refused_agent(hub: UpgradedHub) -> None:
 def test_a_job_of_the_previous_release_completes_and_older_peers_wait(hub: UpgradedHub) -> None:
     hold = hub.folder / "code/hold"
     hold.touch()
+    hub.submit_as_begun_under_0_10("old")
     hub.submit("masked", "previous", SILOS, privacy={"secureAggregation": "Quorum"})
-    hub.submit("old", "unsupported", SILOS)
     for job in ("masked", "old"):
         hub.await_round(job, 2)
     check_commands_before_the_upgrade(hub)
@@ -157,13 +168,16 @@ def test_a_job_of_the_previous_release_completes_and_older_peers_wait(hub: Upgra
     assert hub.client_starts("masked") == [1, 1, 1]
     hold.unlink()
     assert hub.final_model("masked") == {"w": [pytest.approx(ROUNDS, abs=1e-3)]}
-    assert hub.server_starts("masked") == ["0.10.0"]
+    assert hub.server_starts("masked") == ["0.11.0"]
     check_refused_agent(hub)
 
     hub.api.kubectl("delete", "federatedjob", "new")  # as the manual says before a rollback
     hub.run_release("previous")
+    hub.patch("old", {"spec": {"suspend": True}})  # which removes the refusal from its status
+    hub.await_reason("old", "Progressing", "Suspended")
+    hub.patch("old", {"spec": {"suspend": False}})
     assert hub.final_model("old") == {"w": [ROUNDS]}
     assert [entry["round"] for entry in status(hub.api, "old")["history"] if entry["outcome"] == "Committed"] == [
         *range(1, ROUNDS + 1)
     ]
-    assert hub.server_starts("old") == ["0.9.0", "0.9.0"]
+    assert hub.server_starts("old") == ["0.10.0", "0.10.0"]

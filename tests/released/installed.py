@@ -6,7 +6,7 @@ from pathlib import Path
 
 from .releases import HERE, taken_from
 
-UNSUPPORTED = HERE / "d4062b39"  # 0.9.0
+UNSUPPORTED = HERE / "547be614"  # 0.10.0
 # Each round adds 1 to the model. While the file `hold` exists, round 3 does not end.
 CLIENT = """
 import pathlib, time

@@ -76,6 +76,10 @@ class Federation:
         self._started[silo].wait()
         self._start_silo(silo, "--report", self._folder / "ended.json")
 
+    def upgrade(self, name: str) -> None:
+        """Gives the server or a silo today's release at its next start."""
+        self._runtimes = {**self._runtimes, name: None}
+
     def _start_silo(self, silo: str, *options: str | Path) -> None:
         datasets = {entry["name"]: entry["dataset"] for entry in self._job["spec"]["silos"]}
         self._start(

@@ -20,9 +20,9 @@ COMMITS = (
     *("d298d924", "53a4aca3", "b9f42743", "8bcd2e04", "d4062b39", "547be614", "c16113df"),
 )
 RELEASES = [HERE / commit for commit in COMMITS]
-SUPPORTED = RELEASES[COMMITS.index("547be614") :]  # from 0.10.0 on
 PREVIOUS = RELEASES[-1]
-DEFAULTS = {"547be614": "0.5", "c16113df": "0.11"}  # what a job that began under a supported release has recorded
+SUPPORTED = [PREVIOUS]
+DEFAULTS = {"547be614": "0.5", "c16113df": "0.11"}  # what a job that began under the release has recorded
 
 
 def files(pattern: str) -> pytest.MarkDecorator:

@@ -1,4 +1,4 @@
-"""Today's exports load with the code from the model cards of supported releases.
+"""Today's exports load with the code from the model cards of the previous release.
 
 A release's cards.yaml has the lines that its own export wrote for each model of `card_models`.
 """
@@ -13,7 +13,7 @@ from safetensors.torch import load_file
 
 from . import card_models
 from .card_models import MODELS, export_untrained, read_weights
-from .releases import SUPPORTED
+from .releases import PREVIOUS
 
 pytestmark = [
     pytest.mark.frameworks,
@@ -21,16 +21,11 @@ pytestmark = [
     pytest.mark.filterwarnings("ignore:__array__ implementation"),  # Keras' own
 ]
 
-# A card that several releases share is run once.
-CARDS = {
-    card: f"{release.name}-{card[0]}"
-    for release in SUPPORTED
-    for card in yaml.safe_load((release / "cards.yaml").read_text()).items()
-}
+CARDS = yaml.safe_load((PREVIOUS / "cards.yaml").read_text())
 NEEDS_OPTION = {"other keys", "strictly tied"}  # no file can serve both their own format and `load_state_dict`
 
 
-@pytest.mark.parametrize(("name", "code"), CARDS, ids=CARDS.values())
+@pytest.mark.parametrize(("name", "code"), CARDS.items(), ids=CARDS)
 def test_the_card_loads_the_trained_weights(name: str, code: str, tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setenv("KERAS_BACKEND", "jax")
     torch.manual_seed(1)

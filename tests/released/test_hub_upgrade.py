@@ -30,9 +30,6 @@ from .mixed import Federation
 from .releases import DEFAULTS, HERE, SUPPORTED, each, files, taken_from, unpacked
 
 RELEASE_0_10, RELEASE_0_11 = HERE / "547be614", HERE / "c16113df"
-JOBS = [(release, file.stem) for release in SUPPORTED for file in sorted(release.glob("manifests/*.yaml"))]
-each_job = pytest.mark.parametrize(("release", "name"), JOBS, ids=lambda value: Path(value).name)
-EDITABLE_IN_0_10 = ["timeoutSeconds", "graceSeconds", "gatherSeconds", "evaluationTimeoutSeconds"]  # as its server says
 CLIENT = """
 import pathlib, time
 import numpy as np
@@ -63,6 +60,11 @@ class App(umbel.Client):
 
 app = App()
 """
+
+
+def each_job(*releases: Path) -> pytest.MarkDecorator:
+    jobs = [(release, file.stem) for release in releases for file in sorted(release.glob("manifests/*.yaml"))]
+    return pytest.mark.parametrize(("release", "name"), jobs, ids=lambda value: Path(value).name)
 
 
 def recorded(release: Path, name: str) -> dict[str, Any]:
@@ -99,7 +101,7 @@ def upgraded(release: Path, name: str, state: str = "running") -> World:
 
 
 @pytest.mark.parametrize("state", ["running", "applied again", "restored", "waiting"])
-@each_job
+@each_job(RELEASE_0_10, RELEASE_0_11)  # a stored job may outlive its release, since its image can be rebuilt
 def test_the_server_and_the_agents_get_the_same_bytes(release: Path, name: str, state: str) -> None:
     before, world = recorded(release, name), upgraded(release, name, state)
     expected, found = {key(obj): obj for obj in before["objects"]}, dict(world.objects)
@@ -122,12 +124,12 @@ def test_the_server_and_the_agents_get_the_same_bytes(release: Path, name: str, 
     assert (world.deleted, world.status["defaults"]) == ([], DEFAULTS[release.name])
 
 
-@each_job
+@each_job(*SUPPORTED)
 def test_the_running_server_gets_the_same_edits(release: Path, name: str) -> None:
     world = upgraded(release, name)
     stateful_set = next(obj for obj in world.objects.values() if obj["kind"] == "StatefulSet")
     world.do(Apply(stateful_set))  # which gives it a pod
-    world.serve(editable=recorded(release, name).get("editable", EDITABLE_IN_0_10))
+    world.serve()
     world.settle()
     assert world.instructions is not None
     assert {"total": world.instructions.total, "timeouts": world.instructions.timeouts} == recorded(release, name)[

@@ -1,12 +1,10 @@
 """Servers and silos are brought up to date one after the other: those of a supported release and today's work together,
 and what they tell and leave behind has the names that it had."""
 
-import shutil
 from pathlib import Path
 
 import numpy as np
 import pytest
-import yaml
 from process import harness
 
 from .mixed import Federation, Result
@@ -17,16 +15,6 @@ pytestmark = pytest.mark.process
 SILOS = ("silo-1", "silo-2", "silo-3")
 
 
-def with_declared_means(clients: Path, copy: Path) -> Path:
-    """Returns a copy of the job after the upgrade step of 0.11.0 for plain metrics."""
-    shutil.copytree(clients, copy)
-    job = yaml.safe_load((copy / "job.yaml").read_text())
-    for metric in job["spec"]["metrics"]:
-        metric["mean"] = True
-    (copy / "job.yaml").write_text(yaml.safe_dump(job))
-    return copy
-
-
 def play(release: Path, folder: Path) -> tuple[Result, Result]:
     """One job, played by a server of the release and by today's, each with silos of both."""
     old = taken_from(release, "runtime", folder)
@@ -34,9 +22,8 @@ def play(release: Path, folder: Path) -> tuple[Result, Result]:
         {"server": old, "silo-1": None, "silo-2": old, "silo-3": None},
         {"server": None, "silo-1": old, "silo-2": None, "silo-3": old},
     )
-    clients = (release / "clients", with_declared_means(release / "clients", folder / "upgraded"))
     with harness.processes() as processes:
-        both = [Federation(processes, folder / str(n), clients[n], r) for n, r in enumerate(runtimes)]
+        both = [Federation(processes, folder / str(n), release / "clients", r) for n, r in enumerate(runtimes)]
         for federation in both:
             federation.start()
         for federation in both:

@@ -1,4 +1,4 @@
-"""A silo's state directory passes from 0.7.0 to today's agent, and back."""
+"""A silo's state directory passes from the previous release to today's agent, and back."""
 
 import asyncio
 import os
@@ -21,7 +21,7 @@ from umbel_operator.agent.storage.in_folder import FolderStorage
 from umbel_operator.agent.values.request import request_of, requests_text
 from umbel_operator.cli.agent.agent import agent
 
-from .releases import HERE, taken_from
+from .releases import HERE, PREVIOUS, taken_from
 
 HACK = HERE.parents[1] / "hack"
 START_CLIENT = """
@@ -33,12 +33,13 @@ asyncio.run(backend.execute(plan))
 # Checks the record as `umbel agent audit` does, and then adds an entry as the agent does.
 VERIFY_AND_APPEND = """
 import asyncio, pathlib, sys
-from umbel_operator.agent.audit import audit_record, entries, store
-from umbel_operator.cli.at_silo.agent_audit import audit_command
+from umbel_operator.agent.audit import entries
+from umbel_operator.agent.storage import audit_record, in_folder
+from umbel_operator.cli.agent.agent_audit import audit_command
 folder, last_hash = pathlib.Path(sys.argv[1]), sys.argv[2]
 options = [f"--site={folder}/site.yaml", f"--state-dir={folder}/state", f"--expect={last_hash}"]
 audit_command.main(options, standalone_mode=False)
-record = audit_record.AuditRecord(store.RecordFolder(folder / "state"))
+record = audit_record.AuditRecord(in_folder.FolderStorage(folder / "state").record)
 record.note(*entries.stopped("other-x", {"other": "1-2"}))
 asyncio.run(record.save())
 """
@@ -47,12 +48,12 @@ pytestmark = pytest.mark.process
 
 
 @pytest.fixture
-def run_in_0_7(tmp_path: Path) -> Callable[..., str]:
-    """Returns a function that runs a program with the packages of 0.7.0, and returns what it prints."""
+def run_in_previous(tmp_path: Path) -> Callable[..., str]:
+    """Returns a function that runs a program with the previous release, and returns what it prints."""
     sources = tmp_path / "release"
     sources.mkdir()
-    for part in ("runtime", "operator", "tests/unit/operator"):
-        taken_from(HERE / "b9f42743", part, sources)
+    for part in ("runtime", "operator", "tests/unit/operator", "tests/manifests.py"):
+        taken_from(PREVIOUS, part, sources)
     path = os.pathsep.join(map(str, (sources / "runtime", sources / "operator", sources / "tests", HACK)))
 
     def run(program: str, *arguments: str | Path) -> str:
@@ -73,14 +74,14 @@ def write_site(folder: Path, **process: object) -> None:
 
 
 def test_a_running_client_is_adopted_without_a_restart(
-    run_in_0_7: Callable[..., str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    run_in_previous: Callable[..., str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """For containers and Slurm, test_administrator.py compares the digests that decide this."""
     monkeypatch.syspath_prepend(HACK)
     from administrator_view import plan_start
 
     write_site(tmp_path)
-    run_in_0_7(START_CLIENT, tmp_path)
+    run_in_previous(START_CLIENT, tmp_path)
     (started,) = StateDirectory(tmp_path / "state").all()
     assert started.start is not None
     try:
@@ -96,7 +97,7 @@ def test_a_running_client_is_adopted_without_a_restart(
 
 
 def test_both_releases_verify_a_record_after_two_decisions_at_the_same_moment(
-    run_in_0_7: Callable[..., str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    run_in_previous: Callable[..., str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name in ("XDG_STATE_HOME", "XDG_CONFIG_HOME"):
         monkeypatch.setenv(name, str(tmp_path))
@@ -116,5 +117,5 @@ def test_both_releases_verify_a_record_after_two_decisions_at_the_same_moment(
     assert summary.startswith("2 entries, intact; the last hash is ")
     last_hash = summary.split()[-1]
 
-    assert run_in_0_7(VERIFY_AND_APPEND, tmp_path, last_hash).splitlines()[-1] == summary
+    assert run_in_previous(VERIFY_AND_APPEND, tmp_path, last_hash).splitlines()[-1] == summary
     assert "3 entries, intact" in umbel("agent", "audit", *options, f"--expect={last_hash}")

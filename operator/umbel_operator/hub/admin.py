@@ -1,6 +1,5 @@
 """Requests to the admin port of a job's server, over mutual TLS."""
 
-import contextlib
 import json
 from collections.abc import Callable
 from dataclasses import replace
@@ -15,19 +14,12 @@ from umbel.wire.pki import server_name
 from umbel_operator.hub.observed import ReportedStatus, ServerInstructions
 
 SECONDS = 3.0
+UNREPORTED_VERSION = "0.10 or older"  # servers report their version since 0.11
 
 
 class Unreachable(UmbelError):
-    """The server does not answer, or not as expected. The message is one line."""
-
-
-class Unknown(Unreachable):
-    """The server does not know the path. As with every error of a reconcile, the class's name becomes a condition's
-    reason."""
-
-
-class WrongMethod(Unreachable):
-    """The server knows the path, but not with this method."""
+    """The server does not answer, or not as expected. The message is one line. As with every error of a reconcile, the
+    class's name becomes a condition's reason."""
 
 
 class NotListening(Unreachable):
@@ -65,16 +57,7 @@ class Admin:
             status = decode_status(await self._call("GET", address, "/status?stay=true&wakes=true", job, namespace))
         except MalformedStatus as error:
             raise Malformed(str(error)) from None
-        return status if status.version else replace(status, version=await self._find_version(address, job, namespace))
-
-    async def _find_version(self, address: str, job: str, namespace: str) -> str:
-        """Servers report their version since 0.11, and have `PUT /requeuing` since 0.10. A GET changes nothing."""
-        try:
-            with contextlib.suppress(WrongMethod):
-                await self._call("GET", address, "/requeuing", job, namespace)
-        except Unknown:
-            return "0.9 or older"
-        return "0.10"
+        return replace(status, version=status.version or UNREPORTED_VERSION)
 
     async def send(self, address: str, job: str, namespace: str, instructions: ServerInstructions) -> None:
         spec = {
@@ -113,10 +96,6 @@ class Admin:
                 server_hostname=server_name(job, namespace),
                 timeout=aiohttp.ClientTimeout(total=SECONDS),
             ) as response:
-                if response.status == 404:
-                    raise Unknown(f"the server knows no {path}")
-                if response.status == 405:
-                    raise WrongMethod(f"the server takes no {method} for {path}")
                 if response.status >= 400:
                     raise Unreachable(f"the server answered {response.status} to {path}")
                 return await response.json() if response.status != 204 else None

@@ -9,14 +9,14 @@ import json
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from umbel.common.contracts.releases import is_too_old
+from umbel.common.contracts.releases import OLDEST_SUPPORTED, is_too_old
 from umbel_operator.api import names
 from umbel_operator.api.silo_status import read_silo_status
 from umbel_operator.api.stored_status import read_summary
 from umbel_operator.hub import reasons
 from umbel_operator.hub.manifests.common import SERVER
 from umbel_operator.hub.planning.job_stage import defaults_of, recorded_outcome
-from umbel_operator.hub.planning.versions import find_mismatch
+from umbel_operator.hub.planning.versions import can_be_continued, find_mismatch
 from umbel_operator.hub.settings import HubSettings
 from umbel_operator.kube import DEPLOYMENT, ApiError, Kube, Object
 
@@ -24,6 +24,7 @@ VERSION_LABEL = "app.kubernetes.io/version"
 LOG_BYTES = 65_536  # a server logs its version when it starts
 CONCURRENT_READS = 16
 HUB_NOT_READ = "not checked against the hub's version, for lack of permission to list its Deployments"
+FINISH_FIRST = "a new job cannot continue it, so finish it before you upgrade the hub, even if it is suspended"
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,8 +32,9 @@ class VersionReport:
     """What stands in the way of this release.
 
     Attributes:
-        mismatches: A sentence for each agent or job that is too old, or newer than the hub.
-        unknown: The jobs that may be too old, but have no server's log that tells.
+        mismatches: A sentence for each agent or job that is too old, or newer than the hub. A job that may be too
+            old is among them if the upgrade would end it for good.
+        unknown: The other jobs that may be too old, but have no server's log that tells.
         hub_fault: Why the hub's version is unknown, or "". This command's version then stands in for it.
     """
 
@@ -61,9 +63,15 @@ async def check_versions(kube: Kube, namespace: str, silos: Sequence[Object], jo
         if server.reason == reasons.VERSION_MISMATCH:
             mismatches.append(f"job {name}: {reasons.VERSION_MISMATCH}: {server.message}")
         elif version:
-            mismatches.append(find_mismatch(f"the image of job {name}", version, hub))
+            mismatch = find_mismatch(f"the image of job {name}", version, hub)
+            must_finish = is_too_old(version) and not can_be_continued(job["spec"])
+            mismatches.append(f"{mismatch}; {FINISH_FIRST}" if must_finish else mismatch)
         elif is_too_old(defaults_of(job)):  # no server runs a job with newer defaults than its own
-            unknown.append(name)
+            if can_be_continued(job["spec"]):
+                unknown.append(name)
+            else:
+                fault = f"job {name} began before Umbel {OLDEST_SUPPORTED}, so its image is probably too old"
+                mismatches.append(f"{fault}; {FINISH_FIRST}")
     return VersionReport(list(filter(None, mismatches)), unknown, HUB_NOT_READ if installed is None else "")
 
 

@@ -14,7 +14,8 @@ CLIENT_IMAGE = "umbel-client"
 EARLIER = "UMBEL_EARLIER"  # an argument of the template
 FILES = ("Containerfile", ".dockerignore")  # podman and buildah read Docker's ignore file too
 IGNORE_HEADING = b"# What stays out of the image"  # begins the ignore file of every release
-EARLIER_TEMPLATES = ("e102aee59d3acd96124e4af1307f7cc6bab01277bcc314f41f5b9e14c7ef3640",)  # by SHA-256: that of 0.11
+# compat(0.11): the SHA-256 of that release's Containerfile.
+EARLIER_TEMPLATES = ("e102aee59d3acd96124e4af1307f7cc6bab01277bcc314f41f5b9e14c7ef3640",)
 
 
 def find(folder: Path) -> Path | None:

@@ -29,7 +29,7 @@ from umbel.privacy.rdp_accountant import Allowance, BudgetPlan, epsilon_at, gaus
 if TYPE_CHECKING:
     from umbel.job import FederatedJob
 
-UNSET_SEED = -1  # in the terms' text; an agent of 0.10 accepts only a number there
+UNSET_SEED = -1  # in the terms' text, which approvals and signatures cover
 
 
 @dataclass(frozen=True)
@@ -226,7 +226,7 @@ class JobTerms:
             image=spec.app.image or "",
             client=spec.app.client,
             seed=spec.seed,
-            # An agent of 0.10 would find no trial with UNSET_SEED.
+            # Approvals and signatures cover the terms, so a job that compares with trials keeps its public seed here.
             has_secret_seeds=spec.has_secret_seeds and not needs_trials(compares),
             config=dict(spec.settings().common),
             silos={silo.name: dict(silo.config) for silo in (spec.quorum_silos if masks else listed_silos)},

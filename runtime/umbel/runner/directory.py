@@ -14,7 +14,6 @@ from importlib import metadata
 from pathlib import Path
 from typing import Any, Self
 
-from umbel.common.contracts.releases import is_newer
 from umbel.common.files import replace
 from umbel.core.round_record import INITIAL_FILE
 from umbel.errors import CliError
@@ -49,7 +48,7 @@ class RunFacts:
         resumed: The script of some silo has resumed from a checkpoint.
         defaults: The release whose defaults the run has. It is empty if the run began before 0.5.
         warnings: What has gone wrong in the training, as in `umbel.rounds.warnings`.
-        warning_codes: The codes of each of the ``warnings``, by its text. A run that began before 0.11 stores none.
+        warning_codes: The codes of each of the ``warnings``, by its text. Releases before 0.11 stored none.
         remote: The silos on other machines, which connect to ``listen``.
         mixed: The datasets from simulation.yaml, if the user has given others.
         output_error: Why the results are not at ``spec.model.output.uri``, or empty.
@@ -159,13 +158,7 @@ class RunDirectory:
         return cls(path.resolve(), facts)
 
     def save(self) -> None:
-        facts = asdict(self.facts)
-        # 0.10 refuses a field that it does not know, also in its own runs.
-        if not self.facts.output_error:
-            del facts["output_error"]
-        if not (self.facts.warnings and is_newer(self.facts.defaults, than="0.10")):
-            del facts["warning_codes"]
-        replace(self.path / FACTS, json.dumps(facts, indent=2).encode() + b"\n")
+        replace(self.path / FACTS, json.dumps(asdict(self.facts), indent=2).encode() + b"\n")
 
     def held(self) -> contextlib.AbstractContextManager[None]:
         """Lock the directory until the end of the block. Raises CliError if another process has locked it."""

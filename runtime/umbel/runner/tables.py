@@ -113,4 +113,4 @@ def of_dataset(tables: Tables, dataset: str, *, is_remote: bool = False) -> dict
     A silo on another machine allows exact results only if its settings say so.
     """
     exact = {} if is_remote else {"allowExactResults": True}
-    return {"allowTrees": True, "allowRoundedResults": True, **exact, **tables.get(dataset, {})}
+    return {"allowTrees": True, **exact, **tables.get(dataset, {})}

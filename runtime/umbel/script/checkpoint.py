@@ -166,14 +166,14 @@ class KeptObjects:
             "by_rank": generators,
             "has_secret": bool(client.task.job.secret),
         }
-        if not client.task.job.has_checks:  # for 0.11, to which the silo of such a job may be rolled back
+        if not client.task.job.has_checks:  # compat(0.11): the silo of such a job may be rolled back
             saved |= {table: getattr(self._history, table) for table in TABLES}
 
         def save() -> None:
             if client.rank > 0:
                 return
             with writing(folder):
-                # 0.11 would not find moved tensors.
+                # compat(0.11): that release would not find moved tensors, so `may_move` depends on the job.
                 moved = self._files.link(tensors.tensors, folder, client.task.job.has_checks) if may_link else None
                 if moved is None:
                     self._files.write(tensors.tensors, folder, is_base=is_base)

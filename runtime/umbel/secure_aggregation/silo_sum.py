@@ -84,7 +84,7 @@ class SiloSum:
             seed_digest=hashlib.sha256(self._seed).digest(),
             bound=earlier_survivors,
             carries=True,
-            concordance_variance=True,
+            concordance_variance=True,  # compat(0.11): that release's protocol lets a peer require it
         ).SerializeToString()
         return self._identity.sign_keys(self._advertised, self._keys_statement(self._silo, self._advertised))
 

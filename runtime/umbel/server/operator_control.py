@@ -79,7 +79,7 @@ class OperatorControl:
     def status(self) -> dict[str, Any]:
         """Returns the body of ``GET /status``."""
         status = self._publication.status(self._driver.view())
-        editable = tuple(sorted(EDIT_BOUNDS))
+        editable = tuple(sorted(EDIT_BOUNDS))  # compat(0.11): after a rollback, that hub sends only these keys
         return encode_status(
             replace(status, version=self._version, editable=editable, handed_over=self._has_handed_over)
         )

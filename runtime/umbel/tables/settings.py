@@ -209,8 +209,7 @@ class TableSettings(BaseModel):
             unused.add("allow_rounded_results")
         if is_rounded or analysis is None or not self.allow_exact_results:
             unused.add("allow_exact_results")
-        settings = self.model_dump(mode="json", by_alias=True, exclude_defaults=True, exclude=unused)
-        return {"allowRoundedResults": True} | settings if is_rounded else settings  # a client of 0.10 has no default
+        return self.model_dump(mode="json", by_alias=True, exclude_defaults=True, exclude=unused)
 
     @property
     def facts(self) -> dict[str, str]:

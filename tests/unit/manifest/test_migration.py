@@ -14,7 +14,7 @@ from umbel.algorithms import strategy_of, with_forces
 from umbel.algorithms.adaptive import FedAdam
 from umbel.algorithms.momentum import FedAvgM
 from umbel.job import Fault, FederatedJob, JobError, Spec, load, parse, resolve
-from umbel.manifest.changes import EDIT_BOUNDS, changed_since, state_settings
+from umbel.manifest.changes import changed_since, state_settings
 from umbel.manifest.checks import consistency
 from umbel.manifest.fields.job import DEFAULTS_RELEASE
 from umbel.manifest.migration import has_rules_of, migrate
@@ -141,7 +141,7 @@ def test_unset_fields_reach_the_server_unset() -> None:
 
 def test_the_hub_tells_a_running_server_when_a_field_is_no_longer_set() -> None:
     world = started(rounds={"total": 3, "timeoutSeconds": 600})
-    world.serve(editable=sorted(EDIT_BOUNDS))
+    world.serve()
     world.change(rounds={"total": 3})
     world.settle()
     assert world.instructions is not None

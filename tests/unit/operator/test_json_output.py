@@ -141,14 +141,11 @@ def new_run(folder: Path, **facts: Any) -> RunDirectory:
     return made
 
 
-@pytest.mark.parametrize(("defaults", "code"), [("0.11", "LossRose"), ("0.10", "")])
-def test_a_local_runs_warnings_have_codes(hub: Hub, tmp_path: Path, defaults: str, code: str) -> None:
-    local = new_run(tmp_path, defaults=defaults)
+def test_a_local_runs_warnings_have_codes(hub: Hub, tmp_path: Path) -> None:
+    local = new_run(tmp_path)
     status = ServerStatus(phase="Complete", warnings={"LossRose": "the loss rose"})
     write_results(local, RunResult("Complete", "AllRoundsCommitted", status))
-    assert hub.ask("status", str(local.path))[1]["warnings"] == [{"code": code, "text": "the loss rose"}]
-    # 0.10 refuses a key that it does not know, and has to open its own runs after a rollback.
-    assert ("warning_codes" in json.loads((local.path / "run.json").read_text())) == bool(code)
+    assert hub.ask("status", str(local.path))[1]["warnings"] == [{"code": "LossRose", "text": "the loss rose"}]
 
 
 def test_the_reason_of_a_local_run_is_never_a_sentence(hub: Hub, tmp_path: Path) -> None:

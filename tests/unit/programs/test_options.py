@@ -46,10 +46,9 @@ def test_settings_for_one_dataset_override_those_for_all(tmp_path: Path) -> None
             "names": ["x", "y"],
             "delimiter": ";",
             "allowTrees": False,
-            "allowRoundedResults": True,
             "allowExactResults": True,
         },
-        {"names": ["y", "x"], "allowTrees": True, "allowRoundedResults": True, "allowExactResults": True},
+        {"names": ["y", "x"], "allowTrees": True, "allowExactResults": True},
     ]
 
 

@@ -104,15 +104,15 @@ async def test_without_a_common_version_the_client_is_told_the_servers_versions(
     assert f"this server speaks {' and '.join(map(str, server))};" in refused.message
 
 
-@pytest.mark.parametrize("version", ["0.9.0", "0.2.11", "unknown", ""])
+@pytest.mark.parametrize("version", ["0.10.0", "0.10.9", "0.2.11", "unknown", ""])
 async def test_a_python_client_of_an_unsupported_release_is_refused(service: FederationService, version: str) -> None:
     old = pb.Hello(protocol_versions=[1], software=f"umbel-python/{version}")
     refused = (await answered(service, pb.ClientMessage(hello=old))).refused
     assert (refused.reason, refused.permanent) == (pb.NO_COMMON_VERSION, True)
-    assert f"client has Umbel {version}, and the server needs 0.10 or newer" in refused.message
+    assert f"client has Umbel {version}, and the server needs 0.11 or newer" in refused.message
 
 
-@pytest.mark.parametrize("software", ["umbel-python/0.10.0", "umbel-python/0.10.0rc1", "umbel-python/1.0", "my-c/0.1"])
+@pytest.mark.parametrize("software", ["umbel-python/0.11.0", "umbel-python/0.11.0rc1", "umbel-python/1.0", "my-c/0.1"])
 async def test_supported_and_foreign_clients_are_welcome(service: FederationService, software: str) -> None:
     other = pb.Hello(protocol_versions=[1], software=software)
     assert (await answered(service, pb.ClientMessage(hello=other))).HasField("welcome")

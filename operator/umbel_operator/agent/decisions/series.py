@@ -207,7 +207,8 @@ _STORED = TypeAdapter(list[JobSeries])
 
 
 def series_text(known: Iterable[JobSeries]) -> str:
-    unbound = {"__all__": {"first": {SECRET_SEEDS}}}  # after a rollback, an agent could read no series with it
+    # compat(0.11): after a rollback, that agent could read no series with this field.
+    unbound = {"__all__": {"first": {SECRET_SEEDS}}}
     return _STORED.dump_json(list(known), indent=1, exclude_defaults=True, exclude=unbound).decode()
 
 

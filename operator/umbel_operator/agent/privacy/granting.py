@@ -202,8 +202,6 @@ async def _make_privacy_file(store: PrivacyStore, claim: PrivacyClaim, grants: G
         endorsement = endorse(await signing_key(store), client.job.uid, terms.digest, client.silo, key.public_key())
     table = claim.site.datasets[client.dataset].table
     settings = {} if table is None else table.for_client(terms.analysis, terms.preparation)
-    if client.predates("0.11") and claim.site.process is None and not claim.site.local_code:
-        settings.pop("allowExactResults", None)  # the client in an image of 0.10 would refuse this key
     order = None if ledger is None else claim.order(ledger)
     declared_loss = claim.site.policy.privacy.declared_loss
     approved = PrivacyFile(

@@ -26,7 +26,6 @@ REQUESTS = "requests.json"
 ANSWERS = "answers.json"
 SERIES = "series.json"
 DOCUMENTS = (REQUESTS, ANSWERS, SERIES)
-# In a ConfigMap, these sort after the document, because releases up to 0.7.0 read its first value.
 UNRECORDED = "unrecorded.jsonl"
 UNTIL_CHANGED = "until-changed.txt"
 RECEIPTS = "written.txt"

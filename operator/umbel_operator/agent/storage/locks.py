@@ -1,8 +1,8 @@
 """File locks that also hold between the machines that share a file system.
 
-`flock` is local to a node on GPFS, whereas POSIX locks are not. But earlier releases take only `flock`, and POSIX locks
-do not exclude the threads of one process. So a lock consists of both. The POSIX lock is on a second file, because NFS
-implements `flock` with POSIX locks, and the two could then exclude each other.
+`flock` is local to a node on GPFS, whereas POSIX locks are not. But POSIX locks do not exclude the threads of one
+process. So a lock consists of both. The POSIX lock is on a second file, because NFS implements `flock` with POSIX
+locks, and the two could then exclude each other.
 
 A process loses its POSIX lock when it closes any descriptor of that file. So the second file is opened only while the
 `flock` is held.

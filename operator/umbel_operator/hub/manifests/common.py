@@ -68,9 +68,9 @@ def resolved_manifest(job: FederatedJob) -> str:
     A server refuses fields that it does not know. A new job makes use of that: it records the release of its defaults
     in a field that a server of an earlier release refuses, so that it never runs with older defaults.
 
-    A job that began under 0.10 keeps its bytes, so this leaves out what that release left out: a `loss` that the job
-    does not declare, the empty `config` of a silo, the usual mode and transport, unused compression and bias
-    correction, and what only the operator needs to know about approvals and the Service.
+    An upgrade must not change these bytes for an existing job, so this leaves out what the job's hub left out: a `loss`
+    that the job does not declare, the empty `config` of a silo, the usual mode and transport, unused compression and
+    bias correction, and what only the operator needs to know about approvals and the Service.
     """
     spec = job.spec.model_dump(mode="json", by_alias=True, exclude_none=True)
     if not has_rules_of(job, "0.11"):

@@ -44,7 +44,7 @@ def _with_pod_defaults(view: JobView, stateful_set: Object, live: Object | None)
     metadata = stateful_set["metadata"]
     marked = {**metadata, "annotations": {**metadata["annotations"], pod_defaults.MARKER: marker}}
     complete = pod_defaults.add_to_template({**stateful_set, "metadata": marked})
-    if marker != pod_defaults.CURRENT:
+    if marker != pod_defaults.CURRENT:  # compat(0.11): a pod of that hub has only the labels and annotations
         complete["spec"]["template"]["spec"] = stateful_set["spec"]["template"]["spec"]
     return complete
 

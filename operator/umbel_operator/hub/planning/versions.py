@@ -46,10 +46,16 @@ def refuse_old_server(obj: Object, server: ServerAnswer, image_fault: str) -> Co
     return Condition(reasons.ADMITTED, "False", reasons.VERSION_MISMATCH, message) if message else None
 
 
-def _advise_on_old_server(spec: Object) -> str:
+def can_be_continued(spec: Object) -> bool:
+    """Whether a new job can take over this job's rounds with spec.continueFrom."""
     has_budget = "differentialPrivacy" in (spec.get("privacy") or {})  # which is planned for one job
-    if has_budget or runs_program(spec):
-        return "rebuild the image and start a new job, or have the hub rolled back until this one has ended"
+    return not (has_budget or runs_program(spec))
+
+
+def _advise_on_old_server(spec: Object) -> str:
+    if not can_be_continued(spec):
+        # The earlier hub takes over the refusal from the job's status, and only a suspension removes it.
+        return "rebuild the image and start a new job, or have the hub rolled back, and suspend and resume this job"
     return "the job keeps its rounds, so rebuild the image, and continue in a new job with spec.continueFrom"
 
 

@@ -8,8 +8,8 @@ from typing import Final
 
 from packaging.version import Version
 
-# Two minor releases before this one, but not before 0.10.
-OLDEST_SUPPORTED: Final = "0.10"
+# The minor release before this one. When you raise it, delete the code that is marked for the release that it drops.
+OLDEST_SUPPORTED: Final = "0.11"
 
 
 def minor_release(version: str) -> tuple[int, int]:

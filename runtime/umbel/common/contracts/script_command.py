@@ -2,8 +2,7 @@
 
 The string goes wherever a client's ``module:object`` would: into a site's approval, the job's terms, and the option
 ``--client``. So a silo runs the script, the arguments and the values that it has approved, and takes none of them from
-the server. It reads like ``config.lr=0.1 sample=rows.csv train.py --data {data} --lr '{lr}'``. An agent of 0.4.0 cannot
-read one with values, and so refuses it.
+the server. It reads like ``config.lr=0.1 sample=rows.csv train.py --data {data} --lr '{lr}'``.
 """
 
 import json
@@ -16,7 +15,7 @@ from typing import Any, NamedTuple
 
 DATA = "{data}"
 SAMPLE = "sample="
-STAND_IN = "umbel.script:app"  # in place of the client, for an agent that does not know scripts; it cannot be loaded
+STAND_IN = "umbel.script:app"  # in place of the client of a job with a script; it cannot be loaded
 
 _NAME = r"[A-Za-z0-9_][A-Za-z0-9_.-]*"
 INSIDE = rf"^{_NAME}(/{_NAME})*/?$"  # a path that cannot leave the job's folder

@@ -67,15 +67,10 @@ async def test_all_instructions_arrive(tmp_path: Path) -> None:
         assert listener.heard[-2:] == [QUEUED, ("note_crashed", frozenset({"a"}))]
 
 
-@pytest.mark.parametrize(
-    ("reported", "missing", "version"),
-    [({"version": "0.11.2"}, "", "0.11.2"), ({}, "", "0.10"), ({}, "/requeuing", "0.9 or older")],
-)
-async def test_finding_the_version_tells_the_server_nothing(
-    reported: dict[str, str], missing: str, version: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(("reported", "version"), [({"version": "0.11.2"}, "0.11.2"), ({}, "0.10 or older")])
+async def test_a_server_that_reports_no_version_is_older_than_0_11(
+    reported: dict[str, str], version: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    whole = endpoints._routes
-    monkeypatch.setattr(endpoints, "_routes", lambda control: [r for r in whole(control) if r.path != missing])
     monkeypatch.setattr(Listener, "status", lambda _: {"phase": "Training", **reported}, raising=False)
     async with server(tmp_path) as (admin, address, listener):
         assert (await admin.status(address, "digits", "default")).version == version

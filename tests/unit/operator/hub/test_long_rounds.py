@@ -6,7 +6,6 @@ from typing import Any
 import pytest
 from unit.operator.hub.world import NOW, SILOS, Object, World, started
 
-from umbel.manifest.changes import EDIT_BOUNDS
 from umbel_operator.api.conditions import timestamp
 from umbel_operator.cli.results import job_screen
 from umbel_operator.hub.job_queue import JobQueue, Request, Turn
@@ -17,7 +16,6 @@ HOUR = 3600
 ROUNDS = {"total": 3, "timeoutSeconds": 3 * HOUR, "gatherSeconds": 60}
 EDITED = {"total": 3, "timeoutSeconds": 5 * HOUR, "graceSeconds": 90.5, "gatherSeconds": 900}
 EVALUATION = {"timeoutSeconds": 120}
-EDITABLE = sorted(EDIT_BOUNDS)
 NOISE = {"unit": "Example", "epsilon": 3, "delta": 1e-6, "clip": 1}
 
 
@@ -42,7 +40,7 @@ def training(**spec: Any) -> World:
 @pytest.mark.parametrize("privacy", [{}, {"secureAggregation": "Quorum"}, {"differentialPrivacy": NOISE}])
 def test_new_timeouts_reach_the_server_and_change_neither_its_pod_nor_a_client(privacy: Object) -> None:
     world = training(privacy=privacy)
-    world.serve(editable=EDITABLE)
+    world.serve()
     world.settle()
     world.change(rounds=EDITED, evaluation={"timeoutSeconds": HOUR})
     assert [action.obj["kind"] for action in world.plan().actions if isinstance(action, Apply)] == ["ConfigMap"]
@@ -121,7 +119,7 @@ def test_a_job_that_does_not_train_has_no_times(event: str) -> None:
 
 def test_a_round_is_not_taken_to_hang_after_its_timeout_was_shortened() -> None:
     world = started(rounds=ROUNDS, activeDeadlineSeconds=100)
-    world.serve(editable=EDITABLE, secondsToDeadline=3 * HOUR)
+    world.serve(secondsToDeadline=3 * HOUR)
     world.change(rounds={**ROUNDS, "timeoutSeconds": 60})
     world.now += 3 * HOUR
     world.settle()

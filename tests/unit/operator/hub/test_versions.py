@@ -85,13 +85,13 @@ def test_an_image_that_is_too_old_for_an_edit_is_named() -> None:
     assert (world.replicas, world.has("Failed")) == (1, False)
 
 
-def test_the_window_is_two_minor_releases_wide() -> None:
+def test_the_window_is_one_minor_release_wide() -> None:
     major, minor = minor_release(SETTINGS.version)
-    assert minor_release(OLDEST_SUPPORTED) == max((0, 10), (major, minor - 2))
+    assert minor_release(OLDEST_SUPPORTED) == (major, minor - 1)
 
 
 @pytest.mark.parametrize(
-    ("version", "needs"), [("0.9.0", "0.10 or newer"), ("what", "0.10 or newer"), ("7.1.2", "a hub of 7.1 or newer")]
+    ("version", "needs"), [("0.10.0", "0.11 or newer"), ("what", "0.11 or newer"), ("7.1.2", "a hub of 7.1 or newer")]
 )
 def test_an_agent_outside_the_window_gets_no_client(version: str, needs: str) -> None:
     world = World()
@@ -102,10 +102,10 @@ def test_an_agent_outside_the_window_gets_no_client(version: str, needs: str) ->
     assert message.startswith(f"hospital-d: VersionMismatch (its agent has Umbel {version}, and needs {needs}")
 
 
-@pytest.mark.parametrize("version", ["0.10.0", SETTINGS.version, "{}.{}.99".format(*minor_release(SETTINGS.version))])
+@pytest.mark.parametrize("version", ["0.11.0", SETTINGS.version, "{}.{}.99".format(*minor_release(SETTINGS.version))])
 def test_a_refused_agent_keeps_its_client_and_returns_with_a_supported_release(version: str) -> None:
     world = started()
-    world.silo("hospital-d", version="0.9.0")
+    world.silo("hospital-d", version="0.10.0")
     world.settle()
     assert world.instructions is not None
     assert (world.desired()["hospital-d"], world.instructions.members) == ("Suspended", set(SILOS[:3]))
@@ -120,7 +120,7 @@ def with_old_server() -> World:
     world = started()
     world.instructions = None
     world.events.clear()
-    world.serve(rounds=2, version="0.9 or older")
+    world.serve(rounds=2, version="0.10 or older")
     world.settle()
     return world
 
@@ -133,10 +133,10 @@ def test_an_old_server_is_stopped_and_its_job_waits_beyond_its_deadline() -> Non
     assert world.said("Progressing") == world.said("ServerReady") == ("False", "VersionMismatch")
     assert (world.status["round"]["number"], world.deleted, world.has("Failed")) == (2, [], False)
     (warning,) = [event.message for event in world.events if event.type == "Warning"]
-    assert warning.startswith("the server in spec.app.image has Umbel 0.9 or older, and needs 0.10 or newer;")
+    assert warning.startswith("the server in spec.app.image has Umbel 0.10 or older, and needs 0.11 or newer;")
 
 
-@pytest.mark.parametrize(("version", "reason"), [("0.10", "Training"), ("0.9 or older", "VersionMismatch")])
+@pytest.mark.parametrize(("version", "reason"), [("0.11.0", "Training"), ("0.10 or older", "VersionMismatch")])
 def test_a_refused_server_is_asked_again_after_a_suspension(version: str, reason: str) -> None:
     world = with_old_server()
     for suspend in (True, False):
@@ -149,7 +149,7 @@ def test_a_refused_server_is_asked_again_after_a_suspension(version: str, reason
 
 def test_an_old_server_that_has_completed_its_job_is_not_refused() -> None:
     world = started()
-    world.serve("Complete", rounds=3, version="0.9 or older")
+    world.serve("Complete", rounds=3, version="0.10 or older")
     world.settle()
     assert world.said("Complete")[0] == "True"
     assert world.said("Progressing") == ("False", "Complete")
@@ -185,8 +185,8 @@ def test_a_job_that_began_under_a_newer_hub_is_left_as_it_is() -> None:
 )
 def test_a_refused_job_is_told_to_continue_only_if_it_can(spec: dict[str, Any], can_continue: bool) -> None:
     world = started(**spec)
-    world.serve(rounds=2, version="0.9 or older")
+    world.serve(rounds=2, version="0.10 or older")
     world.settle()
     screen = "\n".join(job_screen.lines(world.obj, now=world.now))
-    assert "needs 0.10 or newer" in screen
+    assert "needs 0.11 or newer" in screen
     assert ("continueFrom" in screen) == can_continue

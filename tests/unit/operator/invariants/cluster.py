@@ -196,7 +196,7 @@ class Cluster:
         now = Clock.time()
         lease = self.api.objects.get(("Lease", namespace, names.AGENT))
         if lease is None or now - lease["beat"] >= 10:
-            said = {"datasets": ["digits"], "version": "0.10.0"}
+            said = {"datasets": ["digits"], "version": "0.11.0"}
             if silo in self.newer:
                 said |= {"version": "9.0.0", "devices": {"kind": "quantum"}}
             report = "[" * 9999 if silo in self.babbling else json.dumps(said)

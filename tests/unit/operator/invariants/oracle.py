@@ -124,7 +124,6 @@ class EngineServer:
             "reason": view.reason,
             "message": view.message,
             "warnings": dict(view.warnings),
-            "editable": ["timeoutSeconds", "graceSeconds", "gatherSeconds", "evaluationTimeoutSeconds"],
             "history": [record(number, full=len(silos)) for number, silos in enumerate(self.truth.cohorts, 1)],
             "silos": [row.as_json() for row in self.table.rows(view.phase, view.reason)],
         }

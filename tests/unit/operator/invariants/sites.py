@@ -65,7 +65,7 @@ class Sites(Cluster):
     def _beat(self, namespace: str, site: Site) -> None:
         lease, now = self.api.objects.get(("Lease", namespace, names.AGENT)), Clock.time()
         if lease is None or now - lease["beat"] >= 10:
-            said = {"version": "0.10.0"} | ({"maxClients": site.room} if site.kind == "maxClients" else {})
+            said = {"version": "0.11.0"} | ({"maxClients": site.room} if site.kind == "maxClients" else {})
             said |= {"backend": site.queue} if site.queue else {}
             meta = {"name": names.AGENT, "namespace": namespace, "labels": {names.COMPONENT: "agent"}}
             meta["annotations"] = {names.AGENT_REPORT: json.dumps(said)}

@@ -73,7 +73,7 @@ class ContainerSpec:
         return json.dumps(asdict(self), indent=1, sort_keys=True)
 
     def text_for_digest(self) -> str:
-        """Leaves out what only the probe needs, so that a client of Umbel 0.6 keeps its digest and runs on."""
+        """Leaves out what only the probe needs, so that an upgrade restarts no client."""
         omitted = {"dataset", "data_paths", *(() if self.allowed_gpus else ("allowed_gpus",))}
         values = {name: value for name, value in asdict(self).items() if name not in omitted}
         return json.dumps(values, indent=1, sort_keys=True)

@@ -289,7 +289,7 @@ def test_what_the_hub_says_about_a_job_changes_no_digest() -> None:
     assert described.fingerprint == request_of(client()).fingerprint
 
 
-def test_a_hub_of_an_earlier_release_also_gets_a_warning_for_single_updates(tmp_path: Path) -> None:
+def test_single_updates_get_a_warning_even_if_the_hub_does_not_declare_them(tmp_path: Path) -> None:
     silo = Silo(tmp_path)
     asked(silo, privacy={"minCohort": 1, "minExamples": 11})
     for command in (["show", "digits"], ["pending"]):

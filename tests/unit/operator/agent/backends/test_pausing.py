@@ -282,7 +282,7 @@ def test_only_the_setting_adds_the_variable_and_tells_the_hub() -> None:
     assert client_variables.of_job(client(), site_file()) == {}
     assert client_variables.of_job(client(), site_file(policy=POLICY)) == {"UMBEL_PAUSE_AFTER_SECONDS": "600.0"}
     for pauses in (False, True):
-        lease = heartbeat.lease("silo", "agent", "0.10.0", "slurm", (), 0.0, pauses=pauses)
+        lease = heartbeat.lease("silo", "agent", "0.11.0", "slurm", (), 0.0, pauses=pauses)
         assert ("pauses" in agent_reports.report(lease)) == pauses
 
 

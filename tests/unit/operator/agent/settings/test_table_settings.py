@@ -80,7 +80,7 @@ def test_a_client_gets_only_the_rules_that_bind_its_job() -> None:
     assert "counts persons" in table.refusal({})
     plain = site_file(datasets={"named": {"table": OFFER}}).datasets["named"].table
     assert plain.refusal({"results": "Rounded"}) is None
-    assert plain.for_client({"results": "Rounded"}) == OFFER | {"allowRoundedResults": True}
+    assert plain.for_client({"results": "Rounded"}) == OFFER
     assert "allowExactResults" in plain.refusal({"results": "Exact"})
     exact = plain.model_copy(update={"allow_exact_results": True})
     handed = [exact.for_client(analysis) for analysis in (None, {"results": "Rounded"}, {"results": "Exact"}, {})]
