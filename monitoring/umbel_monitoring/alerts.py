@@ -4,6 +4,7 @@ A count over a window stays high long after the trouble has ended. So each alert
 the trouble goes on, or keeps returning after pauses (see `_recurs`).
 """
 
+from umbel.status.job_reasons import STATES
 from umbel_monitoring.rule import Alert, Group
 
 JOB = "{{ $labels.fl_namespace }}/{{ $labels.fl_job }}"
@@ -25,6 +26,7 @@ SAME_JOB = "on (fl_namespace, fl_job)"
 ENDED_LONG_AGO = (
     f"time() - max {PER_JOB} (fl_federatedjob_completion_timestamp_seconds) > <<endedSeconds>> > 2 * (<<forSeconds>>)"
 )
+ALARMING_WAITS = "|".join(row.name for row in STATES.values() if row.has_alert)
 WAITS_FOR_QUEUE = 'fl_federatedjob_waiting{reason="WaitingForQueuedSilos"}'
 REFUSED_TUNNELS = 'fl_entrance_requests_total{outcome!~"Opened|Unreachable"}'
 OPENED_TUNNELS = 'fl_entrance_requests_total{outcome="Opened"}'
@@ -171,9 +173,9 @@ unless (
         Alert(
             name="UmbelWaitingForSilos",
             key="waitingForSilos",
-            expr="""\
+            expr=f"""\
 max by (fl_namespace, fl_job, reason) (
-  fl_federatedjob_waiting{reason=~"WaitingForSilos|WaitingForEndpoint|TooFewSilos"}
+  fl_federatedjob_waiting{{reason=~"{ALARMING_WAITS}"}}
 ) == 1""",
             hold="15m",
             severity="warning",

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from grafana_foundation_sdk.builders import dashboard
 from grafana_foundation_sdk.models import dashboard as models
 
+from umbel.status.job_reasons import STATES
 from umbel_monitoring.panels import SOURCE, Panel, Query, graph
 
 # Grafana's uids, which appear in the dashboards' addresses.
@@ -50,9 +51,9 @@ def counts(query: str, by: str = "") -> str:
 
 def phase_or_wait(phase: str) -> str:
     """Returns a query with one series for each job. Its label ``phase`` is that of the query ``phase``, unless the job
-    waits for an approval, its turn, queued silos or resting devices."""
-    shown = 'reason=~"WaitingForApproval|WaitingForTurn|WaitingForQueuedSilos|WaitingForRestingDevices"'
-    waits = by_job("fl_federatedjob_waiting", "max", "reason", where=shown)
+    is in a normal wait, such as that for an approval."""
+    shown = "|".join(row.name for row in STATES.values() if row.is_normal_wait)
+    waits = by_job("fl_federatedjob_waiting", "max", "reason", where=f'reason=~"{shown}"')
     named = with_label(f"{waits} == 1", "phase", "$1", "reason")
     return f"(max by ({JOB_LABELS}, phase) ({named}) or on ({JOB_LABELS}) {phase} == 1)"
 

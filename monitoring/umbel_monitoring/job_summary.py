@@ -6,6 +6,7 @@ no operator, as under `umbel run`.
 
 from collections.abc import Sequence
 
+from umbel.status.job_reasons import STATES
 from umbel_monitoring.dashboards import JOB_LABELS, Rows, by_job, counts, either, phase_or_wait, progress, with_label
 from umbel_monitoring.panels import BAD, LINE, POINT, ROUND, SOON, Panel, Query, curve, number
 
@@ -23,15 +24,8 @@ WAITS = (
     ("fl_federatedjob_status_phase", 'phase="Complete"', "Nothing (job complete)"),
     ("fl_federatedjob_status_phase", 'phase="Failed"', "Nothing (job failed)"),
     ("fl_federatedjob_status_phase", 'phase="Suspended"', "Resume (job suspended)"),
-    ("fl_federatedjob_waiting", 'reason="WaitingForApproval"', "Approval from silos"),
-    ("fl_federatedjob_waiting", 'reason="WaitingForTurn"', "Earlier jobs to finish"),
-    ("fl_federatedjob_waiting", 'reason="Starting"', "Server to start"),
-    ("fl_federatedjob_waiting", 'reason="WaitingForEndpoint"', "Server address"),
-    ("fl_federatedjob_waiting", 'reason="TooFewSilos"', "Silos matching the selector"),
-    ("fl_federatedjob_waiting", 'reason="WaitingForSilos"', "Silos to connect"),
-    ("fl_federatedjob_waiting", 'reason="WaitingForQueuedSilos"', "Queued silos"),
+    *(("fl_federatedjob_waiting", f'reason="{row.name}"', row.waits_for) for row in STATES.values() if row.waits_for),
     ("fl_round_waiting_for_queued_silos", "", "Queued silos"),
-    ("fl_federatedjob_waiting", 'reason="WaitingForRestingDevices"', "Resting devices"),
     ("fl_job_status_phase", 'phase="Gathering"', "Silos to connect"),
     ("fl_job_status_phase", 'phase="Training"', ANSWERS),
     ("fl_job_status_phase", 'phase="Training"', "Silos to train"),

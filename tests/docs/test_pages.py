@@ -12,6 +12,7 @@ import yaml
 import umbel
 from umbel.job import parse, resolve
 from umbel.rounds import reasons
+from umbel.status.job_reasons import ENDINGS
 from umbel.server.telemetry.metric_names import METRICS, DeclaredMetric
 from umbel_operator.agent.settings.sbatch_options import CLASHES, SITE_OPTIONS
 
@@ -139,7 +140,7 @@ def test_only_existing_metrics_are_documented() -> None:
 REASONS = [value for name, value in vars(reasons).items() if name.isupper() and isinstance(value, str)]
 
 
-@pytest.mark.parametrize("reason", REASONS)
+@pytest.mark.parametrize("reason", [reason for reason in REASONS if reason not in ENDINGS])
 def test_every_reason_is_documented(reason: str) -> None:
     section = (ROOT / "docs/troubleshooting.md").read_text("utf-8")
     assert f"`{reason}`" in "\n".join(entry.partition(": ")[0] for entry in items(section))

@@ -6,7 +6,8 @@ from typing import Any
 
 from umbel.common.contracts import job_states
 from umbel.server.curve import curve_of
-from umbel.status import decoder
+from umbel.status import decoder, job_reasons
+from umbel_operator.api.conditions import Condition, HasConditions
 from umbel_operator.api.job_results import CurvePoint, HistoryEntry
 from umbel_operator.api.job_status import FederatedJobStatus, StatusSummary
 from umbel_operator.api.parts import keys_of, read_part
@@ -37,6 +38,18 @@ def _add_codes(status: FederatedJobStatus) -> FederatedJobStatus:
         refusal=decoder.find_refusal(status.condition("Progressing").message, status.condition("Failed").message),
         end_warnings=decoder.find_end_warnings(status.condition(job_states.COMPLETE).message),
     )
+
+
+def state_of(status: HasConditions) -> str:
+    """Returns Complete or Failed for a job that has ended, and otherwise the reason of Progressing."""
+    condition = state_condition(status)
+    return condition.type if condition.type in job_states.ENDED else condition.reason or job_reasons.PENDING
+
+
+def state_condition(status: HasConditions) -> Condition:
+    """Returns the condition that explains the job's state."""
+    endings = (status.condition(type_) for type_ in job_states.ENDED)
+    return next((ending for ending in endings if ending.is_true), status.condition(job_reasons.PROGRESSING))
 
 
 def learning_curve(status: FederatedJobStatus) -> tuple[CurvePoint, ...]:

@@ -18,14 +18,15 @@ from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import Object
 from umbel_operator.service.metrics import (
     FAILURES,
-    IN_LINE,
     MAX_CURVE_SERIES,
     MAX_JOBS,
     NOT_READY,
+    OTHER,
     PHASES,
     POINTS,
     STAGES,
     WAITING,
+    WRONG_RESULT,
     MetricValues,
 )
 
@@ -90,18 +91,17 @@ def _figures(obj: Object, certificates: list[float]) -> Iterator[tuple[Key, floa
     status = read_status(obj)
     now_in = _phase(status)
     yield from _one_hot("fl_federatedjob_status_phase", PHASES, now_in)
-    progressing = status.condition(reasons.PROGRESSING)
-    waits = progressing.reason if progressing.is_true else None
+    waits = status.condition(reasons.PROGRESSING).reason
     if waits == reasons.WRITE_REFUSED and not status.condition(reasons.RECONCILED):
         waits = reasons.WAITING_FOR_SILOS  # refused FederatedClients fail no reconcile, so no other alert would fire
     yield from _one_hot("fl_federatedjob_waiting", WAITING, waits)
     failure = status.condition(reasons.FAILED).reason if now_in == reasons.FAILED else None
-    failure = "WrongResult" if failure in failure_codes.CODES else failure
-    known = failure if failure in FAILURES else failure and "Other"
+    failure = WRONG_RESULT if failure in failure_codes.CODES else failure
+    known = failure if failure in FAILURES else failure and OTHER
     yield from _one_hot("fl_federatedjob_failed", FAILURES, known)
     yield from _rounds(spec, status)
     yield from _times(spec, status)
-    if waits not in IN_LINE:  # otherwise server and clients are stopped on purpose, which must fire no alert
+    if waits not in reasons.WAITS:  # otherwise server and clients are stopped on purpose, which must fire no alert
         yield _without_labels("server_ready"), float(status.condition(reasons.SERVER_READY).is_true)
         if certificates and now_in not in ENDED:
             yield _without_labels("certificate_earliest_expiry_timestamp_seconds"), min(certificates)

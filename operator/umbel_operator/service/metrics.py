@@ -25,51 +25,20 @@ from umbel.common.contracts import failure_report, job_states
 from umbel.errors import UmbelError
 from umbel.server.curve import MOST_POINTS
 from umbel.server.telemetry.container_collector import register_resource_metrics
+from umbel.status.categories import Category
+from umbel.status.job_reasons import ENDINGS, STATES
 
 SILO_STATES = ("Ready", "Unknown", "Invited", "Suspended")
 PHASES = ("Progressing", job_states.SUSPENDED, *job_states.ENDED)
-IN_LINE = ("WaitingForApproval", "WaitingForTurn")  # nothing is wrong with such a job, and nothing of it runs
-WAITING = (
-    "Starting",
-    "WaitingForSilos",
-    "WaitingForQueuedSilos",
-    "WaitingForEndpoint",
-    "TooFewSilos",
-    *IN_LINE,
-    "WaitingForRestingDevices",
-)
-FAILURES = (
-    "TooManyAbandoned",
-    "PreflightFailed",
-    "WrongResult",
-    "PreparationFailed",
-    "ColumnsDiffer",
-    "TooFewExamples",
-    "NothingEvaluated",
-    "Diverged",
-    "StrategyFailed",
-    "DeadlineExceeded",
-    "Cancelled",
-    "InvalidSpec",
-    "NameTaken",
-    "ServerMisconfigured",
-    "ImageLacksUmbel",
-    "Other",
-)
+WAITING = tuple(row.name for row in STATES.values() if row.waits_for)
+WRONG_RESULT = "WrongResult"  # stands for every failure code
+OTHER = "Other"  # stands for a reason of another release
+FAILURES = (*(row.name for row in ENDINGS.values() if row.can_fail), WRONG_RESULT, OTHER)
 RELEASED = ("train", "evaluate")
 ERRORS = ("ApplyFailed", "Unreachable", "AccessError", "Fault")
 MAX_JOBS = 500  # the most jobs that have metrics of their own
 MAX_CURVE_SERIES = 20_000  # the most series that the learning curves of all jobs have together
-NOT_READY = (
-    "ApprovalPending",
-    "Refused",
-    "NotAdmitted",
-    "AgentSilent",
-    "WaitingForTurn",
-    "Queued",
-    "Starting",
-    "Failing",
-)
+NOT_READY = tuple(dict.fromkeys(category.counted_as for category in Category if category.counted_as))
 STAGES = ("invited", "full", "partial", "declined", "timed_out", "lost")
 # A point's round is a value and not a label, so that a job does not make new series in every round.
 POINTS = tuple(str(place) for place in range(MOST_POINTS))

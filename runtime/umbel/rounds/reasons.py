@@ -1,26 +1,31 @@
-"""The reasons that the round engine gives. Status, conditions and reports use the same words."""
+"""The reasons that the round engine gives. Status, conditions and reports use the same words.
+
+A reason that the hub shows has its row in `umbel.status.job_reasons`. A new one needs no second name here.
+"""
 
 from typing import Final
 
+from umbel.status import job_reasons
+
 # Why a job is Complete.
-ALL_ROUNDS_COMMITTED: Final = "AllRoundsCommitted"
-STOP_CONDITION_MET: Final = "StopConditionMet"
-SCRIPTS_ENDED: Final = "ScriptsEnded"
-SOME_SCRIPTS_ENDED: Final = "SomeScriptsEnded"  # not all in the same round
-BUDGET_SPENT: Final = "BudgetSpent"  # Failed, if no round was committed
-PROGRAM_COMPLETE: Final = "ProgramComplete"
+ALL_ROUNDS_COMMITTED: Final = job_reasons.ALL_ROUNDS_COMMITTED
+STOP_CONDITION_MET: Final = job_reasons.STOP_CONDITION_MET
+SCRIPTS_ENDED: Final = job_reasons.SCRIPTS_ENDED
+SOME_SCRIPTS_ENDED: Final = job_reasons.SOME_SCRIPTS_ENDED  # not all in the same round
+BUDGET_SPENT: Final = job_reasons.BUDGET_SPENT  # Failed, if no round was committed
+PROGRAM_COMPLETE: Final = job_reasons.PROGRAM_COMPLETE
 
 # Why a job is Failed. The event `CannotContinue` has its own reason.
-TOO_MANY_ABANDONED: Final = "TooManyAbandoned"
-DIVERGED: Final = "Diverged"
-STRATEGY_FAILED: Final = "StrategyFailed"
-DEADLINE_EXCEEDED: Final = "DeadlineExceeded"
-PREFLIGHT_FAILED: Final = "PreflightFailed"
-COLUMNS_DIFFER: Final = "ColumnsDiffer"
-NOTHING_EVALUATED: Final = "NothingEvaluated"  # in a job without rounds, or with evaluation.initial
-PROGRAM_FAILED: Final = "ProgramFailed"
-PREPARATION_FAILED: Final = "PreparationFailed"
-SILO_REFUSED: Final = "SiloRefused"
+TOO_MANY_ABANDONED: Final = job_reasons.TOO_MANY_ABANDONED
+DIVERGED: Final = job_reasons.DIVERGED
+STRATEGY_FAILED: Final = job_reasons.STRATEGY_FAILED
+DEADLINE_EXCEEDED: Final = job_reasons.DEADLINE_EXCEEDED
+PREFLIGHT_FAILED: Final = job_reasons.PREFLIGHT_FAILED
+COLUMNS_DIFFER: Final = job_reasons.COLUMNS_DIFFER
+NOTHING_EVALUATED: Final = job_reasons.NOTHING_EVALUATED  # in a job without rounds, or with evaluation.initial
+PROGRAM_FAILED: Final = job_reasons.PROGRAM_FAILED
+PREPARATION_FAILED: Final = job_reasons.PREPARATION_FAILED
+SILO_REFUSED: Final = job_reasons.SILO_REFUSED
 
 # Why an attempt was abandoned, with the model unchanged.
 QUORUM_NOT_REACHED: Final = "QuorumNotReached"  # at the deadline
@@ -41,12 +46,12 @@ WAITING_FOR_MEMBER_LIST: Final = "WaitingForMemberList"
 WAITING_FOR_MEMBERS: Final = "WaitingForMembers"  # during gatherSeconds
 QUORUM_NOT_CONNECTED: Final = "QuorumNotConnected"  # after gatherSeconds
 QUORUM_NOT_ELIGIBLE: Final = "QuorumNotEligible"  # enough are connected, but some are not eligible
-DEVICES_RESTING: Final = "WaitingForRestingDevices"  # a pool has its quorum again when these return
+DEVICES_RESTING: Final = job_reasons.WAITING_FOR_RESTING_DEVICES  # a pool has its quorum again when these return
 PREPARING: Final = "Preparing"
 PREFLIGHT: Final = "Preflight"
 WAITING_FOR_LEDGERS: Final = "WaitingForLedgers"  # the hub then lets the agents debit the job
 ROUND_OPEN: Final = "RoundOpen"
-WAITING_FOR_QUEUED_SILOS: Final = "WaitingForQueuedSilos"  # also while a round or an evaluation is open
+WAITING_FOR_QUEUED_SILOS: Final = job_reasons.WAITING_FOR_QUEUED_SILOS  # also while a round or an evaluation is open
 WAITING_FOR_ABSENT_SILOS: Final = "WaitingForAbsentSilos"  # also while a round or an evaluation is open
 EXTENDED: Final = "Extended"  # the open round or evaluation, beyond the default timeout
 WAITING_FOR_SURVIVORS: Final = "WaitingForSurvivors"

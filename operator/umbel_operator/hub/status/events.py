@@ -40,7 +40,7 @@ def is_stalling(condition: Condition) -> bool:
 
 def _is_quiet(condition: Condition) -> bool:
     """A job that starts, waits, ends or is suspended deserves no Event for the conditions that become false with it."""
-    has_event = condition.reason != reasons.RECOVERED and look_up_unready(condition.reason).has_event
+    has_event = condition.reason != reasons.RECOVERED and look_up_unready(condition.reason).concerns_author
     return not condition.is_true and not has_event
 
 
