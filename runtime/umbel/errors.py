@@ -24,6 +24,28 @@ class CliError(UmbelError):
     """An error of the user. The text says in one line what is wrong and how to correct it. The exit code is 2."""
 
 
+class FieldError(UmbelError):
+    """An error that may be about a field of the manifest, with which its text then begins.
+
+    Args:
+        field: A path such as ``spec.app.script``, or "".
+    """
+
+    field = ""
+
+    def __init__(self, *args: object, field: str = "") -> None:
+        super().__init__(*args)
+        self.field = field
+
+    def __str__(self) -> str:
+        return f"{self.field}: {self.fault}" if self.field else self.fault
+
+    @property
+    def fault(self) -> str:
+        """The text without the field."""
+        return super().__str__()
+
+
 def described(error: BaseException) -> str:
     """Returns the type and the text of an exception, whose own code may fail to make a text."""
     name = type(error).__name__

@@ -1,4 +1,4 @@
-"""Only `umbel.status.decoder` searches a message that Umbel has written. Everything else compares codes.
+"""Only `umbel.status.decoder` searches a message of Umbel's, that of an earlier release. All else compares codes.
 
 The writer and the reader of such a message share its words in a constant. So this looks for a constant that is searched
 in a ``message``. The messages of Kubernetes, Slurm and libraries are searched for literals and patterns instead.

@@ -35,7 +35,7 @@ def test_an_unknown_reason_is_kept_and_needs_action() -> None:
 
 @pytest.mark.parametrize(
     ("reason", "message", "exact"),
-    [  # as an agent of 0.10.0 writes them
+    [  # as an agent of 0.11.0 writes them
         ("Starting", "the silo takes a snapshot of its data", "TakingSnapshot"),
         (
             "Denied",
@@ -46,5 +46,5 @@ def test_an_unknown_reason_is_kept_and_needs_action() -> None:
         ("Denied", "the silo's administrator denied the job", "Denied"),
     ],
 )
-def test_the_messages_that_carry_a_reason_keep_their_words(reason: str, message: str, exact: str) -> None:
+def test_an_older_agents_message_gives_the_reason(reason: str, message: str, exact: str) -> None:  # compat(0.11)
     assert find_exact_reason(reason, message) == exact

@@ -302,9 +302,11 @@ def status_of(obj: Mapping[str, Any]) -> dict[str, Any]:
     failure = Failure.read(reported.get("failure"))
     if failure:
         status["failure"] = failure.as_json()
-    for name in ("certificateRequest", "pause"):
+    for name in ("certificateRequest", "pause", "exactReason"):
         if isinstance(reported.get(name), str):
             status[name] = reported[name]
+    if isinstance(reported.get("lackingResources"), list):
+        status["lackingResources"] = reported["lackingResources"]
     if _is_whole(reported.get("observedGeneration")):
         status["observedGeneration"] = reported["observedGeneration"]
     return status

@@ -9,6 +9,7 @@ from umbel_operator.api.conditions import Condition, HasConditions
 from umbel_operator.api.parts import Doc, StatusPart, read_part
 
 PAUSE_CHARACTERS = 63
+MOST_LACKING = 4
 FAILURES = (failure_report.CODE, failure_report.MEMORY, failure_report.DATA, failure_report.POLICY)
 
 
@@ -66,6 +67,13 @@ class ClientStatus(HasConditions):
         None
     )
     pause: Annotated[str, Doc("The ID of the client's pause, until it runs again.", PAUSE_CHARACTERS)] = ""
+    exact_reason: Annotated[
+        str, Doc("A reason that says more than that of Accepted, if that is False, or else than that of Ready.", 63)
+    ] = ""
+    lacking_resources: Annotated[
+        tuple[str, ...] | None,
+        Doc("The resources of which the silo has too little to start the client now.", MOST_LACKING, 317),
+    ] = None
 
     malformed: tuple[str, ...] = field(default=(), compare=False)
 

@@ -28,8 +28,9 @@ from umbel.client.roles import ModelMaker, ModelRequest
 from umbel.client.storage.tensor_files import write_tensors
 from umbel.common.contracts import exit_codes, job_code
 from umbel.common.contracts.failure_report import code_of, exception_text
+from umbel.common.contracts.initial_fault import InitialFault
 from umbel.common.processes import forks, lifeline
-from umbel.errors import UmbelError, described, place_of
+from umbel.errors import FieldError, described, place_of
 from umbel.manifest import strategies
 from umbel.manifest.traits import Trait
 from umbel.sdk.api import Buffer, Frozen, ScriptFailed, Tensors, Unsuitable, Unsupported
@@ -43,11 +44,11 @@ from umbel.tensors.layout import DTYPES, SETTINGS, Array, is_float, matches
 from umbel.tensors.placeholder import is_placeholder
 
 
-class InitialError(UmbelError):
+class InitialError(FieldError):
     """An error that says in one line why `initial` did not return a usable model."""
 
 
-class JobRefused(UmbelError):
+class JobRefused(FieldError):
     """The error that the client cannot train in this job, wherever the initial model comes from."""
 
 
@@ -160,11 +161,11 @@ def converted(maker: ModelMaker, files: Sequence[Path]) -> tuple[dict[str, Array
     try:
         return (maker.convert(files) if files else None) or (None, False)
     except Unsupported as error:
-        raise JobRefused(f"spec.model.initial.uri: {error}") from None
+        raise JobRefused(str(error), field="spec.model.initial.uri") from None
     except Exception as error:  # each library has its own exceptions
         fault = f"the model's library cannot load it ({described(error)})"
         raise JobRefused(
-            f"spec.model.initial.uri: {fault}; remove spec.model.initial and load it in your code"
+            f"{fault}; remove spec.model.initial and load it in your code", field="spec.model.initial.uri"
         ) from None
 
 
@@ -190,7 +191,7 @@ def check_job(
     try:
         maker.check_evaluation(fields.pop("evaluation_job", None))
     except Unsuitable as error:
-        raise JobRefused(str(error)) from None
+        raise JobRefused(error.fault, field=error.field) from None
     if not training["rounds"]:
         return
     name = fields["strategy"]
@@ -209,7 +210,7 @@ def check_job(
         if made and evaluates_initial:
             maker.check_initial_evaluation()
     except Unsupported as error:
-        raise JobRefused(str(error)) from None
+        raise JobRefused(error.fault, field=error.field) from None
 
 
 def _check_patterns(names: list[str], patterns: list[str]) -> None:
@@ -218,8 +219,9 @@ def _check_patterns(names: list[str], patterns: list[str]) -> None:
         if not any(matches(name, [pattern]) for name in names):
             close = ", ".join(get_close_matches(pattern, names, n=3, cutoff=0))
             raise InitialError(
-                f"spec.model.localParameters matches no tensor of the model with {pattern!r}; correct or remove this "
-                f"pattern (the closest names: {close})"
+                f"matches no tensor of the model with {pattern!r}; correct or remove this "
+                f"pattern (the closest names: {close})",
+                field="spec.model.localParameters",
             )
 
 
@@ -241,7 +243,8 @@ def _check_memory(returned: Mapping[str, Any], private: frozenset[str]) -> None:
     for name, address in addresses.items():
         if address in owners and name not in private:
             raise InitialError(
-                f"spec.model.localParameters: {name!r} has the same values as the private {owners[address]!r}; add it"
+                f"{name!r} has the same values as the private {owners[address]!r}; add it",
+                field="spec.model.localParameters",
             )
 
 
@@ -256,7 +259,7 @@ def check_private(made: InitialModel, shared: Iterable[str]) -> None:
     """
     for name in shared:
         if name in made.private and name in made.aliases:
-            raise InitialError(f"spec.model.localParameters: {name!r} is tied to a private tensor; add it")
+            raise InitialError(f"{name!r} is tied to a private tensor; add it", field="spec.model.localParameters")
 
 
 def _array(name: Any, value: Any, finite: bool) -> Array:
@@ -283,7 +286,9 @@ def without_private(
     patterns = list(local)
     left = {name: array for name, array in arrays.items() if not matches(name, patterns)}
     if not left:
-        raise InitialError("spec.model.localParameters matches every tensor; at least one tensor must be shared")
+        raise InitialError(
+            "matches every tensor; at least one tensor must be shared", field="spec.model.localParameters"
+        )
     return left, [name for name in buffers if name in left]
 
 
@@ -361,28 +366,29 @@ def main(arguments: list[str] | None = None) -> int:
 def _report_error(error: BaseException, *, optional: bool, has_script: bool) -> int:
     """Prints why no model was made, and returns the exit code."""
     if code := code_of(error):
-        return _refused(f"{code.name}: {error}", exit_codes.MISCONFIGURED)
+        return _refused(error, f"{code.name}: {error}", exit_codes.MISCONFIGURED)
     if isinstance(error, JobRefused):
-        return _refused(str(error), exit_codes.MISCONFIGURED)
+        return _refused(error, str(error), exit_codes.MISCONFIGURED)
     if not isinstance(error, LoadError | InitialError | Unsupported):
         traceback.print_exception(error)
-        return _refused(f"`initial` raised {described(error)} ({place_of(error)})")
+        return _refused(error, f"`initial` raised {described(error)} ({place_of(error)})")
     if error.__cause__ is not None and not isinstance(error.__cause__, ImportError | SystemExit):
         traceback.print_exception(error.__cause__)
     if isinstance(error, Unsupported) and optional and not has_script:
         return 0
     script_error = error.__context__
     if isinstance(script_error, Unsuitable) and has_script:
-        return _refused(str(error), exit_codes.SCRIPT_REFUSED)
+        return _refused(error, str(error), exit_codes.SCRIPT_REFUSED)
     if isinstance(script_error, ScriptFailed):
         lacks_package = exception_text(script_error).startswith(ModuleNotFoundError.__name__)
-        return _refused(str(error), exit_codes.SCRIPT_LACKS_PACKAGE if lacks_package else exit_codes.SCRIPT_FAILED)
-    return _refused(str(error))
+        exit_code = exit_codes.SCRIPT_LACKS_PACKAGE if lacks_package else exit_codes.SCRIPT_FAILED
+        return _refused(error, str(error), exit_code)
+    return _refused(error, str(error))
 
 
-def _refused(fault: str, code: int = 1) -> int:
-    """Prints the fault as one line, since the server reads only the last line. Returns the exit code."""
-    print(f"umbel: {' '.join(fault.split())}", file=sys.stderr)
+def _refused(error: BaseException, text: str, code: int = 1) -> int:
+    """Reports the fault, and returns the exit code."""
+    InitialFault.of(error).report(text)
     return code
 
 

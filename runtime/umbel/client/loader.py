@@ -15,7 +15,7 @@ from umbel.client.evaluation_client import EvaluationClient, defines
 from umbel.client.roles import JobCode
 from umbel.common.contracts.script_command import STAND_IN, ScriptCommand
 from umbel.common.imports import collect_all_at_exit
-from umbel.errors import UmbelError
+from umbel.errors import FieldError
 from umbel.sdk import seeding
 from umbel.sdk.api import Client, Unsupported
 from umbel.sdk.questions import questions_of
@@ -23,7 +23,7 @@ from umbel.sdk.questions import questions_of
 importing: ContextVar[bool] = ContextVar("importing", default=False)  # whether a client's module is being imported
 
 
-class LoadError(UmbelError):
+class LoadError(FieldError):
     """The client cannot be loaded. The text is one line with the fault and the remedy."""
 
 
@@ -42,7 +42,7 @@ def load_code(reference: str, paths: Iterable[str] = ()) -> JobCode:
     try:
         return ScriptCode(find_script(command, paths))
     except Unsupported as error:
-        raise LoadError(f"spec.app.script: {error}") from None
+        raise LoadError(str(error), field="spec.app.script") from None
 
 
 def load(reference: str, paths: Iterable[str] = ()) -> Client:
@@ -55,15 +55,15 @@ def load(reference: str, paths: Iterable[str] = ()) -> Client:
             return EvaluationClient(found)
         if missing := [f"`{method}`" for method in ("num_examples", "fit") if not defines(found, method)]:
             remedy = "a client needs `num_examples` and `fit`, or for an evaluation job only `evaluate`"
-            raise LoadError(f"spec.app.client: {reference} lacks {' and '.join(missing)}; {remedy}")
+            raise LoadError(f"{reference} lacks {' and '.join(missing)}; {remedy}", field="spec.app.client")
         return found
     if isinstance(found, type) and issubclass(found, Client):
         name = reference.partition(":")[2]
-        raise LoadError(f"spec.app.client: {reference} is a class; specify an instance, as in `app = {name}()`")
+        raise LoadError(f"{reference} is a class; specify an instance, as in `app = {name}()`", field="spec.app.client")
     if questions_of(found):
         remedy = "set spec.app.program to the job's function, and pass --privacy to `umbel client`"
-        raise LoadError(f"spec.app.client: {reference} answers questions and does not train; {remedy}")
-    raise LoadError(f"spec.app.client: {reference} is a {type(found).__name__}, not an umbel.Client")
+        raise LoadError(f"{reference} answers questions and does not train; {remedy}", field="spec.app.client")
+    raise LoadError(f"{reference} is a {type(found).__name__}, not an umbel.Client", field="spec.app.client")
 
 
 def load_app(reference: str, paths: Iterable[str]) -> object:
@@ -71,10 +71,12 @@ def load_app(reference: str, paths: Iterable[str]) -> object:
     found = load_object(reference, paths)
     if isinstance(found, type):
         raise LoadError(
-            f"spec.app.client: {reference} is a class; specify an instance, as in `app = {found.__name__}()`"
+            f"{reference} is a class; specify an instance, as in `app = {found.__name__}()`", field="spec.app.client"
         )
     if not questions_of(found):
-        raise LoadError(f"spec.app.client: {reference} defines no questions; mark its methods with @umbel.question")
+        raise LoadError(
+            f"{reference} defines no questions; mark its methods with @umbel.question", field="spec.app.client"
+        )
     return found
 
 
@@ -98,23 +100,23 @@ def load_object(reference: str, paths: Iterable[str] = (), *, field: str = "spec
     sys.path[:] = dict.fromkeys([*paths, *sys.path])
     module_name, colon, attribute = reference.partition(":")
     if not colon or not module_name or not attribute:
-        raise LoadError(f"{field}: {reference!r} is not of the form module:object; use a value like my.client:app")
+        raise LoadError(f"{reference!r} is not of the form module:object; use a value like my.client:app", field=field)
     try:
         with seeding.while_importing():
             module = _import(module_name)
     except ModuleNotFoundError as error:
-        raise LoadError(_explain_missing(field, reference, module_name, error)) from error
+        raise LoadError(_explain_missing(reference, module_name, error), field=field) from error
     except KeyboardInterrupt:
         raise
     except SystemExit as error:
-        raise LoadError(f"{field}: importing {module_name} {_explain_exit(error)}") from error
+        raise LoadError(f"importing {module_name} {_explain_exit(error)}", field=field) from error
     except BaseException as error:  # panics of extension modules are not derived from Exception
         fault = f"{type(error).__name__}: {error}{_looked_in(error)}"
-        raise LoadError(f"{field}: importing {module_name} raised {fault}") from error
+        raise LoadError(f"importing {module_name} raised {fault}", field=field) from error
     found = getattr(module, attribute, None)
     if found is None:
         _check_not_hidden(field, module, paths)
-        raise LoadError(f"{field}: module {module_name} has no {attribute!r}; define it there")
+        raise LoadError(f"module {module_name} has no {attribute!r}; define it there", field=field)
     return found
 
 
@@ -140,7 +142,7 @@ def _check_not_hidden(field: str, module: ModuleType, paths: Iterable[str]) -> N
     """
     for file in (Path(path) / f"{module.__name__}.py" for path in paths):
         if file.exists() and not (module.__file__ and file.samefile(module.__file__)):
-            raise LoadError(f"{field}: {file}: another module is also named {module.__name__}; rename the file")
+            raise LoadError(f"{file}: another module is also named {module.__name__}; rename the file", field=field)
 
 
 def _looked_in(error: BaseException) -> str:
@@ -156,9 +158,9 @@ def _explain_exit(error: SystemExit) -> str:
     return f"called sys.exit({error.code!r}); run that only if __name__ is '__main__'"
 
 
-def _explain_missing(field: str, reference: str, module: str, error: ModuleNotFoundError) -> str:
+def _explain_missing(reference: str, module: str, error: ModuleNotFoundError) -> str:
     if module.endswith(".py"):
-        return f"{field}: {reference}: specify the module, not its file: {reference.replace('.py:', ':', 1)}"
+        return f"{reference}: specify the module, not its file: {reference.replace('.py:', ':', 1)}"
     if error.name is not None and (module == error.name or module.startswith(f"{error.name}.")):
-        return f"{field}: {reference}: no module {error.name!r}; put it next to the manifest or install it"
-    return f"{field}: {reference}: it imports {error.name!r}, which is not installed"
+        return f"{reference}: no module {error.name!r}; put it next to the manifest or install it"
+    return f"{reference}: it imports {error.name!r}, which is not installed"

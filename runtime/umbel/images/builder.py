@@ -13,9 +13,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import IO
 
+from umbel.common.contracts.error_lines import find_container_error
+from umbel.common.contracts.initial_fault import InitialFault
 from umbel.errors import CliError
 from umbel.images.requirements import NO_NETWORK
-from umbel.status.decoder import blames_code, find_container_error
 
 PROGRAMS = ("docker", "podman", "buildah")
 AS_A_POD = ("--network=none", "--user=65532:65532", "--cap-drop=all")
@@ -97,7 +98,8 @@ class Builder:
         if process.returncode:
             output = "".join(last_lines)
             fault = find_container_error(output)
-            if blames_code(fault):
+            values = InitialFault.read(output)
+            if values and values.blames_app:
                 raise CodeFailed(f"{containerfile.name}: the build failed: {fault}; {code_remedy}")
             if fault:
                 raise CliError(f"{containerfile.name}: the build failed: {fault}")

@@ -5,6 +5,8 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from umbel.client.roles import TO_EVALUATE
+from umbel.common.contracts.error_lines import find_container_error
+from umbel.common.contracts.initial_fault import InitialFault
 from umbel.errors import CliError
 from umbel.images.builder import Builder, CodeFailed, last_line
 from umbel.images.packages import needed_extras
@@ -15,7 +17,6 @@ from umbel.server.initial_model import NO_GPU, training_of
 from umbel.sizing import advice
 from umbel.sizing.job import PROCESS_BYTES, job_needs
 from umbel.sizing.need import Need
-from umbel.status.decoder import find_container_error, reports_failed_import
 from umbel.tensors.file_format import NAMES
 from umbel.tensors.layout import Layout
 from umbel.tensors.placeholder import is_placeholder
@@ -78,13 +79,13 @@ def check_imports(builder: Builder, image: str, job: FederatedJob) -> None:
     if job.spec.prepare is not None and job.spec.app.program is None:
         done = builder.run(image, ["python", "-m", "umbel.images.probe", _training_app(job, optional=True)])
         if done.returncode or job.spec.model.initial.from_ == "App":  # else it may only lack a GPU's libraries
-            _reject_failed_import(image, find_container_error(done.stderr))
+            _reject_failed_import(image, done.stderr)
 
 
-def _reject_failed_import(image: str, fault: str) -> None:
-    if reports_failed_import(fault):
+def _reject_failed_import(image: str, stderr: str) -> None:
+    if (InitialFault.read(stderr) or InitialFault()).is_import:
         remedy = "add the package to requirements.txt"
-        raise CodeFailed(f"{image} would fail in a pod: {fault}; {remedy}")
+        raise CodeFailed(f"{image} would fail in a pod: {find_container_error(stderr)}; {remedy}")
 
 
 def check_contents(builder: Builder, image: str, job: FederatedJob) -> None:
@@ -141,7 +142,7 @@ def try_initial(builder: Builder, image: str, job: FederatedJob) -> ImageMeasure
             raise CodeFailed(f"spec.app: the code does not train; {remedy}, {TO_EVALUATE}")
         return measured
     code_fault = find_container_error(done.stderr)
-    _reject_failed_import(image, code_fault)
+    _reject_failed_import(image, done.stderr)
     if code_fault:
         remedy = "a pod is offline, read-only and not root, so put what the code needs into the image, outside /tmp"
         raise CodeFailed(f"{image} would fail in a pod: {code_fault}; {remedy}")

@@ -23,6 +23,7 @@ from safetensors import safe_open
 
 from umbel.client.environment import workdir
 from umbel.common.contracts.exit_codes import SCRIPT_FAILED
+from umbel.common.contracts.initial_fault import InitialFault
 from umbel.common.processes.popen import running_module
 from umbel.images import compiler, staging
 from umbel.tensors.frozen import ScriptFrozen
@@ -81,7 +82,7 @@ def import_program(client: str, program: str) -> int:
         load_app(client, ())
         load_program(program, (), 0)
     except LoadError as error:
-        print(f"umbel: {error}", file=sys.stderr)
+        InitialFault.of(error).report(str(error))
         return 2
     print(json.dumps(ImageFacts(resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024)))
     return 0

@@ -15,11 +15,13 @@ class Fault:
 
     Attributes:
         field: A path such as ``spec.silos[2].name``, or the name of the file.
+        is_unknown: Whether this release lacks the field.
     """
 
     field: str
     fault: str
     remedy: str
+    is_unknown: bool = False
 
     def __str__(self) -> str:
         return f"{self.field}: {self.fault}; {self.remedy}"
@@ -34,6 +36,10 @@ class JobError(UmbelError, ValueError):
 
     def __str__(self) -> str:
         return "\n".join(map(str, self.faults))
+
+    @property
+    def unknown_fields(self) -> list[str]:
+        return [fault.field for fault in self.faults if fault.is_unknown]
 
 
 def path_of(location: Iterable[str | int]) -> str:

@@ -28,7 +28,8 @@ def faults_of(error: ValidationError, model: type[BaseModel]) -> Iterator[Fault]
             yield Fault(path_of(location[:-2]), f"the key {shown(details['input'])}: {fault}", remedy)
         else:
             inside = details.get("ctx", {}).get("inside", ())  # the path within a value that pydantic checks as a whole
-            yield Fault(path_of((*location, *inside)), *_words(details, location, model))
+            is_unknown = details["type"] == "extra_forbidden"
+            yield Fault(path_of((*location, *inside)), *_words(details, location, model), is_unknown=is_unknown)
 
 
 def _words(details: ErrorDetails, location: tuple[int | str, ...], model: type[BaseModel]) -> Words:

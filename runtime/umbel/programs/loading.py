@@ -18,7 +18,9 @@ def load_program(reference: str, paths: Iterable[str], seed: int) -> Program:
     """
     found = load_object(reference, paths, field="spec.app.program")
     if not callable(found):
-        raise LoadError(f"spec.app.program: {reference} is not a function; define it as `def program(silos, ctx)`")
+        raise LoadError(
+            f"{reference} is not a function; define it as `def program(silos, ctx)`", field="spec.app.program"
+        )
     random.seed(seed)
     np.random.seed(seed)
     return cast(Program, found)

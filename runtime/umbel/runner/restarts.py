@@ -5,6 +5,7 @@ from dataclasses import dataclass
 
 from umbel.common.contracts import exit_codes
 from umbel.common.contracts.failure_report import describe_end
+from umbel.status.decoder import with_silos
 
 PAUSES = (1.0, 2.0, 4.0, 8.0, 16.0)  # seconds before each new start
 STEADY_SECONDS = 60.0  # after this time alive, the number of starts begins again at 0
@@ -79,4 +80,4 @@ def shortfall(silos: int, failed: Mapping[str, str], quorum: int) -> str | None:
         return None
     listed = "; ".join(f"{name} {reason}" for name, reason in sorted(failed.items())[:3])
     more = f"; and {len(failed) - 3} more" if len(failed) > 3 else ""
-    return f"TooFewSilos: {live} of {silos} silos are left and the quorum is {quorum} ({listed}{more})"
+    return with_silos(f"TooFewSilos: {live} of {silos} silos are left and the quorum is {quorum}", listed + more)

@@ -22,6 +22,7 @@ from urllib.parse import urlsplit
 from umbel.client.reporting import notices
 from umbel.common import files
 from umbel.common.contracts import exit_codes, job_states
+from umbel.common.contracts.error_lines import find_error_text
 from umbel.common.contracts.failure_report import Failure
 from umbel.common.processes.spawn import Spawned
 from umbel.manifest.preparation import KEPT
@@ -35,7 +36,7 @@ from umbel.runner.restarts import GaveUp, RestartLater, Restarts, WorkDone, shor
 from umbel.runner.status_reader import StatusReader, read_endpoints, read_stored
 from umbel.server import final_status
 from umbel.server.options import FAILED_MARK
-from umbel.status.decoder import MalformedStatus, find_error_text, find_failure_code
+from umbel.status.decoder import MalformedStatus, find_failure_code
 
 POLL_SECONDS = 0.2
 START_POLL_SECONDS = 0.02  # until the server listens, because the clients are started only then

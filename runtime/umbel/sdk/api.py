@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from umbel.common.contracts.failure_codes import FailureCode
-from umbel.errors import UmbelError
+from umbel.errors import FieldError, UmbelError
 from umbel.sdk.errors import ReturnError as ReturnError
 from umbel.tensors.layout import Array
 
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 Parameters = Mapping[str, Any]  # by name; anything that numpy can read as an array
 
 
-class Unsupported(UmbelError):
+class Unsupported(FieldError):
     """The error that a client raises if it cannot do what a task asks for. The round goes on without this silo.
 
     Example:

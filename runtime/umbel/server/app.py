@@ -17,7 +17,7 @@ from dataclasses import replace
 
 from umbel import job as manifest
 from umbel.aggregation.strategy import StrategyError
-from umbel.common.contracts import exit_codes, job_states
+from umbel.common.contracts import error_lines, exit_codes, job_states
 from umbel.job import JobError
 from umbel.manifest import preparation
 from umbel.server import hardening
@@ -66,6 +66,8 @@ def run(options: Options) -> int:
     try:
         return asyncio.run(_run(options))
     except USER_ERRORS as error:
+        if isinstance(error, JobError) and options.operator is not None:
+            error_lines.print_values(unknownFields=error.unknown_fields)  # then the image is too old for the job
         print(f"umbel: {error}", file=sys.stderr)
         return exit_codes.UNUSABLE_DISK if _may_pass(error) else exit_codes.MISCONFIGURED
     except Exception:

@@ -20,7 +20,7 @@ from umbel.aggregation.checks import is_finite
 from umbel.common.contracts import exit_codes
 from umbel.common.contracts.protocol_features import COLUMNS
 from umbel.common.contracts.script_length import SCRIPT_ROUNDS
-from umbel.errors import UmbelError
+from umbel.errors import FieldError
 from umbel.job import FederatedJob
 from umbel.manifest import strategies
 from umbel.manifest.fields.rounds import LOSS
@@ -33,7 +33,6 @@ from umbel.server.storage import model_files, model_uri, shards
 from umbel.sizing.job import PROCESS_BYTES
 from umbel.sizing.machine import container_limit
 from umbel.sizing.need import MIB
-from umbel.status.decoder import blames_local_parameters
 from umbel.tensors.checkpoint_names import more_layers, untied, without_prefix
 from umbel.tensors.frozen import ScriptFrozen, digest
 from umbel.tensors.layout import SETTINGS, WRAPPERS, Array, Layout, is_float
@@ -48,7 +47,7 @@ INITIAL_SECONDS = 600
 SPOOL_CHECK_BYTES = 640 * MIB  # torch with transformers takes about 450 MiB
 
 
-class InitialModelError(UmbelError):
+class InitialModelError(FieldError):
     """No initial model is available. The message says why in one line."""
 
 
@@ -155,6 +154,8 @@ async def initial_model(
         except UnfitClient:
             raise
         except InitialModelError as error:
+            if error.field == "spec.model.localParameters":
+                raise
             print(f"umbel: {without_app(file_model, job, str(error))}", file=sys.stderr)
             return replace(file_model, settings="")  # they are another job's
         try:
@@ -243,8 +244,6 @@ def without_app(found: LoadedModel, job: FederatedJob, fault: str) -> str:
         InitialModelError: The job's result could be wrong, because only the plain mean treats weights and buffers
             alike.
     """
-    if blames_local_parameters(fault):
-        raise InitialModelError(fault)
     if found.marked:
         return f"{fault}; the file of spec.model.initial is used as is, and is not compared with your model"
     unknown = (
@@ -434,7 +433,8 @@ async def from_app(
                 exit_codes.SCRIPT_LACKS_PACKAGE: PackageMissing,
             }
             kind = kinds.get(code, InitialModelError)
-            raise kind(initial_process.fault_of_app(stderr.decode(errors="replace"), code))
+            fault, field = initial_process.fault_of_app(stderr.decode(errors="replace"), code)
+            raise kind(fault, field=field)
         return None if file is not None and not out.exists() else read_safetensors(out)
 
 

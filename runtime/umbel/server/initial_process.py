@@ -7,15 +7,17 @@ import math
 import os
 import sys
 
+from umbel.common.contracts.error_lines import split_last_error
 from umbel.common.contracts.failure_report import describe_end
+from umbel.common.contracts.initial_fault import InitialFault
 from umbel.common.processes import forks
 from umbel.common.processes.hash_seed import with_hash_seed
 from umbel.common.processes.spawn import Command, Spawned, spawn
 from umbel.errors import UmbelError
 from umbel.sizing.machine import own_memory
 from umbel.sizing.need import MIB
-from umbel.status.decoder import find_failure_code, names_field, split_last_error
 
+CLIENT = "spec.app.client"
 WATCH_SECONDS = 0.005  # in which a process cannot fill much more than 20 MB
 
 
@@ -68,10 +70,10 @@ async def _watch(child: Spawned, memory: float) -> None:
         await asyncio.sleep(WATCH_SECONDS)
 
 
-def fault_of_app(stderr: str, status: int | None) -> str:
-    """Returns the child's last message as one line, and prints what it wrote before, such as a traceback.
+def fault_of_app(stderr: str, status: int | None) -> tuple[str, str]:
+    """Returns the child's last message as one line, and the field that it is about, or "" if it has a failure code.
 
-    This may be printed, since the child has never seen any data.
+    It also prints what the child wrote before, such as a traceback. The child has never seen any data.
     """
     before, fault = split_last_error(stderr)
     written = before.strip("\n")
@@ -79,6 +81,9 @@ def fault_of_app(stderr: str, status: int | None) -> str:
         print(written, file=sys.stderr)
     if fault is None:
         how = describe_end(status) if status and status < 0 else f"exited with status {status}"
-        return f"spec.app.client: the process that ran `initial` {how}"
+        return f"the process that ran `initial` {how}", CLIENT
     line = " ".join(fault.split())
-    return line if names_field(line) or find_failure_code(line) else f"spec.app.client: {line}"
+    values = InitialFault.read(stderr) or InitialFault()
+    if values.code:
+        return line, ""
+    return line.removeprefix(f"{values.field}: "), values.field or CLIENT

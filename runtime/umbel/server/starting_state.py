@@ -17,7 +17,7 @@ from umbel.server.storage import earlier_job
 from umbel.server.storage.checkpoint_store import CheckpointInfo, CheckpointStore
 from umbel.server.storage.compatibility import check_compatible
 from umbel.server.telemetry.logs import Log
-from umbel.sizing.advice import check_server
+from umbel.sizing.advice import advise_server_memory, check_server
 from umbel.sizing.machine import disk_space
 from umbel.tensors.layout import Array, Layout, matches
 
@@ -130,7 +130,7 @@ async def _initial_state(
     down = initial.layout(arrays)
     warning = check_server(job, down, space)
     if warning:
-        Log()("may_not_fit", message=warning)
+        Log()("may_not_fit", message=warning, advised_memory=advise_server_memory(job, down))
     model = spool.mapped(down.nbytes) if spool else down.empty()
     down.pack({t.name: arrays[t.name] for t in down.tensors}, model)
     state = first_state(initial.columns)

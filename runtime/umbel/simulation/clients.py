@@ -15,7 +15,6 @@ from umbel.core.task_batch import FailedCall, JoinedJob, Measurement, TaskBatch,
 from umbel.errors import UmbelError, described, place_of
 from umbel.rounds.attempt import DONE
 from umbel.simulation.settings import SimulationPlan
-from umbel.status.decoder import names_method
 
 log = logging.getLogger("umbel.client")
 
@@ -82,7 +81,7 @@ def fault_of(method: str, error: BaseException) -> str:
     text that says everything."""
     if isinstance(error, UmbelError):
         text = " ".join(str(error).split())
-        return text if names_method(text, method) else f"`{method}`: {text}"
+        return text if text.startswith(f"`{method}`") else f"`{method}`: {text}"
     log.error("`%s` raised", method, exc_info=error)
     return add_remedy(f"`{method}` raised {' '.join(described(error).split())} ({place_of(error)})", error)
 

@@ -80,6 +80,12 @@ def check_server(job: FederatedJob, layout: Layout, space: float) -> str:
     return message
 
 
+def advise_server_memory(job: FederatedJob, layout: Layout) -> str:
+    """Returns the memory limit that this server should have, such as ``12Gi``, or "" if it has enough."""
+    need = job_needs(job, layout).server_memory
+    return need.advised if need.required > machine.memory_with_swap() else ""
+
+
 def _server_shortfalls(job: FederatedJob, needs: JobNeeds, memory: float, space: float) -> list[str]:
     of_memory = needs.server_memory.shortfall(MEMORY_SETTING, memory)
     if of_memory and _could_add_spool(job):

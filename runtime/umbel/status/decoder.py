@@ -1,8 +1,8 @@
-"""Turns what a peer or an earlier release has written into typed values.
+"""Turns what a server reports, and what an earlier release has stored or reported as text, into typed values.
 
-This is the only module that searches Umbel's own messages, and only where the writer has given no code. Unknown keys
-are ignored, and unknown phases, reasons and codes are kept as they are. An invalid value in a server's status is left
-out with a warning if the rest can do without it, since it must not hide the job's end.
+Today's programs give a value for whatever their readers decide by, so the words that are searched here never change.
+Unknown keys are ignored, and unknown phases, reasons and codes are kept as they are. An invalid value in a server's
+status is left out with a warning if the rest can do without it, since it must not hide the job's end.
 """
 
 import re
@@ -13,9 +13,9 @@ from typing import Any
 
 from pydantic import TypeAdapter, ValidationError
 
-from umbel.common.contracts import job_states
+from umbel.common.contracts.error_lines import find_error_lines as find_error_lines
 from umbel.common.contracts.failure_codes import CODES, FailureCode
-from umbel.common.contracts.failure_report import BY_SIGKILL, bounded
+from umbel.common.contracts.failure_report import bounded
 from umbel.errors import UmbelError
 from umbel.status import reasons, refusals, warnings
 from umbel.status import silos as silo_rows
@@ -40,12 +40,12 @@ _OLD_REFUSALS = {
     refusals.REFUSED: "too few silos allow the job",
     refusals.CHANGES_REQUESTED: "silos have requested changes to the job",
 }
-# Agents tell these only in a condition's message, because the reasons Starting and Denied are documented for them.
-SNAPSHOT_RUNS = "the silo takes a snapshot of its data"
-NOT_ENOUGH = ": not enough "  # before the names of resources
-_EXACT_REASONS = {
-    SNAPSHOT_RUNS: reasons.TAKING_SNAPSHOT,
-    **{reasons.look_up(name).message: name for name in (reasons.DENIED_EARLIER, reasons.CHANGES_REQUESTED)},
+STORED_MOUNTS = "mounts: "  # a key within the stored text of a finding
+NOT_ENOUGH = ": not enough "  # compat(0.11)
+_EXACT_REASONS = {  # compat(0.11)
+    "the silo takes a snapshot of its data": reasons.TAKING_SNAPSHOT,
+    "the silo's administrator denied an earlier version, and has not lifted that denial": reasons.DENIED_EARLIER,
+    "the silo's administrator requested changes, and will review the next version": reasons.CHANGES_REQUESTED,
 }
 
 
@@ -73,8 +73,6 @@ def _decode(data: object, form: Any) -> ServerStatus[Any]:
     if not isinstance(data, Mapping):
         raise MalformedStatus("it is not a JSON object")
     known = {**data, "silos": tuple(silo_rows.read_all(data))}
-    if "endWarnings" not in data and data.get("phase") == job_states.COMPLETE:
-        known["endWarnings"] = find_end_warnings(str(data.get("message")))
     left_out: list[str] = []
     while True:
         try:
@@ -110,7 +108,7 @@ def _validator(form: Any) -> TypeAdapter[ServerStatus[Any]]:
 
 
 def find_end_warnings(message: str) -> tuple[str, ...]:
-    """Returns the codes of the warnings in the message with which a server of 0.10 or older has completed its job."""
+    """Returns the codes of the warnings in the final message that a server or hub of 0.10 or older has stored."""
     return tuple(warning.code for warning, words in _OLD_WORDS.items() if words in message)
 
 
@@ -131,12 +129,12 @@ def find_unready_silos(message: str) -> dict[str, str]:
     return dict(re.findall(r"(?:^|, )([-a-z0-9.]+): (\w+)", message))
 
 
-def find_exact_reason(reason: str, message: str) -> str:
+def find_exact_reason(reason: str, message: str) -> str:  # compat(0.11)
     """Returns the silo's reason that a FederatedClient's condition stands for."""
     return _EXACT_REASONS.get(message, reason)
 
 
-def find_lacking_resources(reason: str, message: str) -> tuple[str, ...]:
+def find_lacking_resources(reason: str, message: str) -> tuple[str, ...]:  # compat(0.11)
     """Returns the resources of which a silo has too little for the client now, by the client's condition Ready."""
     if reason not in (reasons.UNSCHEDULABLE, reasons.WAITING_FOR_NODE, reasons.POD_NOT_ADMITTED):
         return ()
@@ -145,54 +143,12 @@ def find_lacking_resources(reason: str, message: str) -> tuple[str, ...]:
 
 def lists_added_mounts(finding: str) -> bool:
     """Whether the stored text of the probe's finding "added" has a list of mounts."""
-    return "mounts: " in finding
+    return STORED_MOUNTS in finding
 
 
-def find_error_lines(log: str) -> list[str]:
-    """Returns the lines of the error with which a server has exited, from the end of its log."""
-    return [line.removeprefix("umbel: ") for line in log.splitlines() if line.startswith("umbel: ")]
-
-
-def find_error_text(line: str) -> str:
-    """Returns the error in a process's last line, in front of which a library may have left an unfinished one."""
-    return line.partition("umbel: ")[2] or line
-
-
-def split_last_error(stderr: str) -> tuple[str, str | None]:
-    """Returns what a process has written before its last error, and that error, or None if there is none."""
-    before, marker, error = f"\n{stderr}".rpartition("\numbel: ")
-    return (before, error) if marker else (stderr, None)
-
-
-def find_container_error(output: str) -> str:
-    """Returns the last error of Umbel's in a container's output, or "". Docker puts a step and a time before it."""
-    faults: list[str] = re.findall(r"^[#0-9. ]*umbel: (.*)", output, re.MULTILINE)
-    return faults[-1] if faults else ""
-
-
-def blames_code(fault: str) -> bool:
-    """Whether the error of a process in an image is about the job's own code."""
-    return fault.startswith(("spec.app", "`initial`"))
-
-
-def reports_failed_import(fault: str) -> bool:
-    """Whether the loader of a client or the runner of a script reports an import that has failed."""
-    return bool(re.search(r"raised (ModuleNotFoundError|ImportError)\b|, which is not installed|: no module '", fault))
-
-
-def blames_local_parameters(fault: str) -> bool:
-    """Whether the process that ran `initial` has refused ``spec.model.localParameters``."""
-    return "spec.model.localParameters" in fault
-
-
-def reports_sigkill(line: bytes) -> bool:
+def reports_sigkill(line: bytes) -> bool:  # compat(0.11)
     """Whether a line of a trial's output says that a child process was killed by SIGKILL."""
-    return BY_SIGKILL.encode() in line
-
-
-def find_probe_warning(message: str) -> str:
-    """Returns the warning in the termination message of the confinement probe, or ""."""
-    return message.partition("\nwarning: ")[2]
+    return b"was killed by SIGKILL" in line
 
 
 def upgrade_step_fault(stored: str) -> str:
@@ -201,23 +157,13 @@ def upgrade_step_fault(stored: str) -> str:
     return re.sub(r"steps\[(\d+)\]", lambda path: f"step {int(path[1]) + 1}", fault)
 
 
-def names_method(fault: str, method: str) -> bool:
-    """Whether an error from the job's code begins with the client's method that it is about."""
-    return fault.startswith(f"`{method}`")
-
-
-def names_field(fault: str) -> bool:
-    """Whether an error from the job's code begins with the field of the manifest that it is about."""
-    return fault.startswith("spec.")
-
-
-def find_advised_memory(log: str) -> str:
+def find_advised_memory(log: str) -> str:  # compat(0.11)
     """Returns the memory limit that a server has asked for in its log, such as ``12Gi``, or ""."""
     advice = re.search(r"limits\.memory: [^;]*; raise it to ([0-9]{1,9}Gi)", log)
     return advice[1] if advice else ""
 
 
-def find_unknown_fields(faults: str) -> list[str]:
+def find_unknown_fields(faults: str) -> list[str]:  # compat(0.11)
     """Returns the paths of the fields that a reader of a manifest has refused because its release lacks them."""
     return re.findall(r"(spec\.\S+|(?<![\w.])\w+): unknown field", faults)
 
@@ -231,6 +177,11 @@ def split_reason(stored: str) -> tuple[str, str]:
 def find_failure_code(text: str) -> FailureCode | None:
     """Returns the code of a stored reason or of a process's last line, which is ``Name`` or ``Name: message``."""
     return CODES.get(text.partition(":")[0])
+
+
+def with_silos(reason: str, details: str) -> str:
+    """Returns the stored form of the reason TooFewSilos with details about single silos."""
+    return f"{reason} ({details})"
 
 
 def without_silos(stored: str) -> str:

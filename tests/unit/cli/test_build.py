@@ -32,6 +32,7 @@ from umbel_operator.api.joining import BUNDLE_KIND
 
 DIGEST = "sha256:" + "ab" * 32
 # A stand-in for Docker, whose engine does not run where the tests do.
+APP_FAULT = 'umbel-values: {"initialFault": {"field": "spec.app.client", "code": "", "is_import": false}}'
 DOCKER = f"""#!/bin/sh
 printf '%s\\n' "$*" >> "$0.log"
 case $* in build*--tag*) for last; do :; done; /usr/bin/find "$last" ! -type d -printf '%P\\n' > "$0.files" ;; esac
@@ -417,7 +418,8 @@ def test_a_preparation_gets_the_reader_of_tables_and_is_not_called_checked(job: 
 )
 def test_what_an_image_lacks_is_named(job: Path, tmp_path: Path, capsys, setting: str, failing: str, said: str) -> None:
     job.write_text(f"{job.read_text()}  {setting}\n")
-    failure = f"case $* in {failing}*) echo '#9 0.4 umbel: spec.app.client: no timm'; exit 1 ;; esac\n"
+    fault = "spec.app.client: no timm"
+    failure = f"case $* in {failing}*) echo '#9 0.4 {APP_FAULT}\n#9 0.4 umbel: {fault}'; exit 1 ;; esac\n"
     install_docker(tmp_path, DOCKER + failure)
     assert run(["build", str(job), "--base=base"]) == 2
     assert said in capsys.readouterr().err
@@ -566,7 +568,7 @@ def test_code_that_needs_a_result_is_told_how_to_let_it_in(
     job: Path, fetched: Path, tmp_path: Path, capsys, failing: str
 ) -> None:
     shutil.copytree(fetched, job.parent, dirs_exist_ok=True)
-    failure = f"case $* in {failing}*) echo 'umbel: `initial` has failed: no weights.bin' >&2; exit 1 ;; esac\n"
+    failure = f"case $* in {failing}*) echo '{APP_FAULT}\numbel: no weights.bin' >&2; exit 1 ;; esac\n"
     install_docker(tmp_path, DOCKER + failure)
     assert run(["build", str(job), "--base=base"]) == 2
     assert capsys.readouterr().err.endswith("add the line !weights.bin to .dockerignore\n")

@@ -155,7 +155,7 @@ def test_the_last_line_says_what_is_wrong(folder, reference, last_line, tmp_path
 def test_local_parameters_that_fit_all_tensors_or_none_are_refused(folder, patterns, fault):
     done = make(folder, local_parameters=patterns)
     assert done.returncode == 1
-    assert f"spec.model.localParameters {fault}" in done.stderr
+    assert f"spec.model.localParameters: {fault}" in done.stderr
 
 
 @pytest.mark.parametrize(
@@ -199,6 +199,6 @@ def test_a_file_with_the_name_of_another_module_is_named(folder, monkeypatch):
 def test_a_breakpoint_without_a_terminal_is_reported_in_one_line(folder):
     done = make(folder, "their_client:debugged")
     assert done.returncode == 1
-    (line,) = done.stderr.splitlines()
+    _values, line = done.stderr.splitlines()
     assert line.startswith("umbel: breakpoint() in their_client.py, line ")
     assert line.endswith("without a terminal; remove it, or debug a silo: umbel run JOB --silo NAME")

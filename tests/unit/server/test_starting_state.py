@@ -247,7 +247,7 @@ async def test_local_parameters_that_match_every_tensor_are_refused(tmp_path: Pa
     write_checkpoint(tmp_path / "m")
     with pytest.raises(
         InitialModelError,
-        match=r"^spec\.model\.localParameters matches every tensor; at least one tensor must be shared",
+        match=r"^spec\.model\.localParameters: matches every tensor; at least one tensor must be shared",
     ):
         await of_file(tmp_path, str(tmp_path / "m"), local_parameters=["*"])
 

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from umbel.rounds.saved_state import SavedState
 from umbel.runner.directory import RunFacts
 from umbel.runner.status_reader import parse_status
-from umbel.status.decoder import MalformedStatus, decode_status, decode_status_with
+from umbel.status.decoder import MalformedStatus, decode_status, decode_status_with, find_end_warnings
 from umbel.status.server import encode_status
 from umbel.status.warnings import END_WARNINGS
 
@@ -133,13 +133,13 @@ def test_no_value_raises_another_error(key: str, value: Any) -> None:
 def test_each_warning_is_found_in_the_message_of_a_release_without_codes(code: str) -> None:
     """The texts are still those of 0.10. If you reword one, keep its old text here."""
     message = f"3 rounds committed; {END_WARNINGS[code].text}"
-    assert decode_status(OF_0_10 | {"message": message}).end_warnings == (code,)
+    assert find_end_warnings(message) == (code,)
     assert SavedState.from_json(SavedState(message=message).to_json()).end_warnings == (code,)
 
 
 def test_the_wording_of_0_5_is_found() -> None:
     message = "at least one silo has resumed its script from a checkpoint, which may have changed the model"
-    assert decode_status(OF_0_10 | {"message": message}).end_warnings == ("ScriptResumed",)
+    assert find_end_warnings(message) == ("ScriptResumed",)
 
 
 @pytest.mark.parametrize(

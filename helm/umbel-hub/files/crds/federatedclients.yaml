@@ -356,3 +356,16 @@ spec:
                 description: The ID of the client's pause, until it runs again.
                 type: string
                 maxLength: 63
+              exactReason:
+                description: A reason that says more than that of Accepted, if that is False, or else
+                  than that of Ready.
+                type: string
+                maxLength: 63
+              lackingResources:
+                description: The resources of which the silo has too little to start the client now.
+                type: array
+                maxItems: 4
+                x-kubernetes-list-type: atomic
+                items:
+                  type: string
+                  maxLength: 317

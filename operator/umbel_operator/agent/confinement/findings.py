@@ -7,6 +7,7 @@ from typing import Literal, NamedTuple
 
 from pydantic import BaseModel
 
+from umbel.status.decoder import STORED_MOUNTS
 from umbel_operator.agent.confinement import additions, probe
 from umbel_operator.agent.confinement.additions import Outside
 from umbel_operator.agent.confinement.probe_report import ProbeReport
@@ -107,7 +108,7 @@ def _list_additions(
     report: ProbeReport, promises: Promises, outside: Outside, variables: Sequence[str] | None
 ) -> Iterator[Finding]:
     kinds = {
-        "mounts: ": ", ".join(additions.find_added_mounts(report, promises.targets, outside)),
+        STORED_MOUNTS: ", ".join(additions.find_added_mounts(report, promises.targets, outside)),
         "variables: ": "cannot be distinguished from the image's, so see the full list below"
         if variables is None
         else ", ".join(variables),

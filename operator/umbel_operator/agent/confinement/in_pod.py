@@ -4,8 +4,7 @@ import copy
 from collections.abc import Mapping
 from typing import Any
 
-from umbel.status.decoder import find_probe_warning
-from umbel_operator.agent.confinement.probe import Paths
+from umbel_operator.agent.confinement.probe import WARNING, Paths
 from umbel_operator.agent.confinement.probe_report import probe_command
 from umbel_operator.agent.settings.site_datasets import EARLIER
 from umbel_operator.agent.values.printable import printable
@@ -70,4 +69,4 @@ def probe_end(pod_status: Mapping[str, Any]) -> Object:
 
 def probe_warning(pod_status: Mapping[str, Any]) -> str:
     """Returns the warning with which the probe has let the job start, or ""."""
-    return printable(find_probe_warning(str(probe_end(pod_status).get("message", ""))))
+    return printable(str(probe_end(pod_status).get("message", "")).partition(f"\n{WARNING}")[2])

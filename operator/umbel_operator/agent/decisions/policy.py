@@ -50,12 +50,14 @@ class Decision:
         detail: An explanation that stays in the silo.
         again: Seconds after which the decision may change. Ignored when two decisions are compared.
         pinned: See `_peers_pinned`.
+        exact_reason: The kind of a denial, if it is not the plain one.
     """
 
     reason: str
     detail: str = ""
     again: float | None = field(default=None, compare=False)
     pinned: bool | None = None
+    exact_reason: str = field(default="", kw_only=True)
 
     @property
     def allowed(self) -> bool:
@@ -64,25 +66,7 @@ class Decision:
     @property
     def message(self) -> str:
         """The message for the hub."""
-        return reasons.look_up(self.reason).message
-
-
-@dataclass(frozen=True, slots=True)
-class EarlierDenial(Decision):
-    """The refusal of a job because an earlier version of it was denied permanently."""
-
-    @property
-    def message(self) -> str:
-        return reasons.look_up(reasons.DENIED_EARLIER).message
-
-
-@dataclass(frozen=True, slots=True)
-class ChangesRequested(Decision):
-    """The refusal of only this version of a job."""
-
-    @property
-    def message(self) -> str:
-        return reasons.look_up(reasons.CHANGES_REQUESTED).message
+        return reasons.look_up(self.exact_reason or self.reason).message
 
 
 def decide(client: FederatedClient, site: SiteFile, answers: Answers) -> Decision:
@@ -328,9 +312,9 @@ def _decide_by_approval(client: FederatedClient, site: SiteFile, answers: Answer
     request = request_of(client)
     state = approval_state(request, answers)
     if state == "Denied" and answers[client.name].fingerprint != request.fingerprint:
-        return EarlierDenial(reasons.DENIED)
+        return Decision(reasons.DENIED, exact_reason=reasons.DENIED_EARLIER)
     if state == "Denied" and isinstance(answers[client.name], ChangeRequest):
-        return ChangesRequested(reasons.DENIED)
+        return Decision(reasons.DENIED, exact_reason=reasons.CHANGES_REQUESTED)
     if state == "Approved":
         return Decision(
             reasons.POLICY_ALLOWS, f"approved by {answers[client.name].by}", pinned=_peers_pinned(client, site)

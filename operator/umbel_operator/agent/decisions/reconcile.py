@@ -29,7 +29,6 @@ from typing import Any
 
 from umbel.common.contracts.failure_report import DATA, MEMORY, Failure
 from umbel.status import reasons
-from umbel.status.decoder import SNAPSHOT_RUNS
 from umbel.status.reasons import look_up
 from umbel_operator.agent.decisions.lifecycle import FINISHED, ClientStage, client_stage
 from umbel_operator.agent.decisions.pausing import diagnose_pause, pause_to_report, stays_paused
@@ -43,6 +42,7 @@ from umbel_operator.agent.values.managed_client import (
     Diagnosis,
     ManagedClient,
     failed,
+    not_placed,
     not_ready,
 )
 from umbel_operator.agent.values.plan import ClientPlan, Clocks, Draft, Object
@@ -105,19 +105,17 @@ def reconcile(
     if lacks_grant or not has_place:
         stage = replace(stage, runs=False)
     diagnosis = _start_or_stop(client, managed, fault=fault, stage=stage, clocks=clocks, draft=draft)
-    ready = diagnosis.ready
     failure = _failure_to_report(client, diagnosis, clocks.now, draft)
     if not has_place:
-        ready = Condition(
-            READY, "False", reasons.WAITING_FOR_TURN, "the silo is already running as many clients as its policy allows"
-        )
+        message = "the silo is already running as many clients as its policy allows"
+        diagnosis = not_ready(reasons.WAITING_FOR_TURN, message)
     draft.recheck_in(stage.again)
     reason = reasons.EARLIER_DEADLINE if isinstance(decision, EarlierDeadline) else decision.reason
     status = _status_if_changed(
         client,
         conditions=(
             Condition(ACCEPTED, "True", reason, decision.message),
-            ready,
+            diagnosis.ready,
             stage.finished,
             *_peer_conditions(decision),
         ),
@@ -125,7 +123,9 @@ def reconcile(
         final_round=stage.final_round,
         now=clocks.now,
         failure=failure,
-        pause=pause_to_report(client, managed.pause, ready),
+        pause=pause_to_report(client, managed.pause, diagnosis.ready),
+        exact_reason=diagnosis.exact_reason,
+        lacking=diagnosis.lacking,
     )
     return ClientPlan(tuple(draft.actions), status, draft.again)
 
@@ -156,6 +156,7 @@ def plan_error_report(client: FederatedClient, condition: Condition, now: float)
     ]
     final_round = (client.status.get("finalModel") or {}).get("round")
     request = client.status.get("certificateRequest") or ""
+    is_refused = client.condition(ACCEPTED).get("status") == "False"
     return ClientPlan(
         status=_status_if_changed(
             client,
@@ -164,6 +165,7 @@ def plan_error_report(client: FederatedClient, condition: Condition, now: float)
             final_round=final_round,
             now=now,
             failure=_last_reported_failure(client),
+            exact_reason=client.status.get("exactReason", "") if is_refused else "",
         )
     )
 
@@ -190,7 +192,7 @@ def _plan_refusal(client: FederatedClient, decision: Decision, managed: ManagedC
         Condition(READY, "False", decision.reason, decision.message),
         finished,
     )
-    status = _status_if_changed(client, conditions, "", final_round, clocks.now)
+    status = _status_if_changed(client, conditions, "", final_round, clocks.now, exact_reason=decision.exact_reason)
     return ClientPlan(tuple(draft.actions), status, GOING_SECONDS if managed.has_remains else decision.again)
 
 
@@ -264,11 +266,11 @@ def _diagnose_snapshot(state: SnapshotState | None) -> Diagnosis | None:
     if state is None or state.snapshot is not None:
         return None
     if state.fault is None:
-        return not_ready(reasons.STARTING, SNAPSHOT_RUNS, POLL_SECONDS)
+        starting = not_ready(reasons.STARTING, "the silo takes a snapshot of its data", POLL_SECONDS)
+        return replace(starting, exact_reason=reasons.TAKING_SNAPSHOT)
     if state.waits_for_node:
-        return not_ready(
-            reasons.UNSCHEDULABLE, "the snapshot pod cannot be scheduled on any of the silo's nodes yet", POLL_SECONDS
-        )
+        message = "the snapshot pod cannot be scheduled on any of the silo's nodes yet"
+        return not_placed(reasons.UNSCHEDULABLE, message, again=POLL_SECONDS)
     if state.fault.is_temporary:
         message = "the silo cannot query its database now, and is retrying; see the agent's log"
         return not_ready(reasons.DATABASE_UNREACHABLE, message, POLL_SECONDS)
@@ -326,6 +328,8 @@ def _status_if_changed(
     now: float,
     failure: Failure | None = None,
     pause: str = "",
+    exact_reason: str = "",
+    lacking: tuple[str, ...] | None = None,
 ) -> Object | None:
     """Returns None if the hub has this status already."""
     status: Object = {
@@ -336,6 +340,10 @@ def _status_if_changed(
         status["certificateRequest"] = request
     if pause:
         status["pause"] = pause
+    if exact_reason:
+        status["exactReason"] = exact_reason
+    if lacking is not None:
+        status["lackingResources"] = list(lacking)
     if final_round is not None:
         status["finalModel"] = {"round": final_round}
     if failure is not None:

@@ -1,6 +1,6 @@
 """What a backend knows about one client, and what it can be told to do with it."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -9,6 +9,7 @@ from umbel.status import reasons
 from umbel_operator.agent.values.identity import PrivateKey
 from umbel_operator.agent.values.plan import Clocks, Draft
 from umbel_operator.agent.values.snapshot_state import SnapshotState
+from umbel_operator.api.client_status import MOST_LACKING
 from umbel_operator.api.conditions import Condition
 
 GPU_MISSING = "gpu-missing"  # a client makes this file in its state directory
@@ -37,11 +38,15 @@ class Diagnosis:
     Attributes:
         again: Seconds after which the diagnosis may change without any event.
         failure: Set if the client has given up, or was killed for using too much memory.
+        exact_reason: A reason that says more than that of ``ready``.
+        lacking: Set if the client cannot be placed. By these resources the hub lets jobs take turns.
     """
 
     ready: Condition
     again: float | None = None
     failure: Failure | None = None
+    exact_reason: str = ""
+    lacking: tuple[str, ...] | None = None
 
 
 def ready(reason: str, message: str) -> Diagnosis:
@@ -50,6 +55,13 @@ def ready(reason: str, message: str) -> Diagnosis:
 
 def not_ready(reason: str, message: str, again: float | None = None) -> Diagnosis:
     return Diagnosis(Condition("Ready", "False", reason, message), again)
+
+
+def not_placed(reason: str, message: str, resources: Iterable[str] = (), again: float | None = None) -> Diagnosis:
+    """Returns the diagnosis of a client for which the silo has no room, with the resources that are known to lack."""
+    lacking = tuple(sorted(set(resources))[:MOST_LACKING])
+    shortage = f": not enough {', '.join(lacking)}" if lacking else ""
+    return Diagnosis(Condition("Ready", "False", reason, message + shortage), again, lacking=lacking)
 
 
 def failed(reason: str, message: str, why: str) -> Diagnosis:

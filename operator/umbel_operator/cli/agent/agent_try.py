@@ -17,6 +17,7 @@ from pydantic import TypeAdapter
 
 from umbel.cli.options import OUT
 from umbel.common.contracts import analysis_trial_result, exit_codes, trial_messages
+from umbel.common.contracts.failure_report import BY_SIGKILL
 from umbel.common.contracts.trial_messages import TrialFacts, TrialRequest
 from umbel.errors import CliError
 from umbel.job import FederatedJob, load
@@ -142,7 +143,8 @@ class TrialOutput:
             self.analysis = analysis or self.analysis
             text, is_result, result = text.partition(RESULT)
             text, has_facts, facts = text.partition(FACTS)
-            self.has_killed_child |= reports_sigkill(line)  # a script runs in a child of the trial's process
+            self.has_killed_child |= BY_SIGKILL.encode() in line  # a script runs in a child of the trial's process
+            self.has_killed_child |= reports_sigkill(line)  # compat(0.11)
             click.echo(text.decode(errors="replace"), nl=bool((is_result or has_facts) and text))
             if has_facts:
                 with contextlib.suppress(ValueError):  # the job's code can print anything

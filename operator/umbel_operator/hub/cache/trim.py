@@ -29,7 +29,15 @@ FIELDS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
     "Secret": {"data": ("tls.crt", "tls.key", "ca.crt")},
     "FederatedClient": {
         "spec": ("silo", "certificate", "pausing"),
-        "status": ("certificateRequest", "conditions", "failure", "finalModel", "pause"),
+        "status": (
+            "certificateRequest",
+            "conditions",
+            "failure",
+            "finalModel",
+            "pause",
+            "exactReason",
+            "lackingResources",
+        ),
     },
 }
 
@@ -82,8 +90,9 @@ def resource_version(obj: Object) -> int:
 
 
 def _condition(entry: Mapping[str, Any]) -> dict[str, str]:
-    """Returns the condition without its message, unless that says what a client waits for. Its strings are interned,
-    because thousands of clients share them."""
+    """Returns the condition without its message. Its strings are interned, because thousands of clients share
+    them."""
+    # compat(0.11): only the message says what a client waits for.
     reason, message = entry.get("reason", ""), entry.get("message", "")
     tells_more = find_lacking_resources(reason, message) or find_exact_reason(reason, message) != reason
     kept = ("type", "status", "reason", *(["message"] if tells_more else ()))

@@ -143,7 +143,7 @@ def _reported_status(
     accepted = report.condition("Accepted")
     is_ready = False
     if accepted.is_false:
-        reason = find_exact_reason(accepted.reason, accepted.message) or silo_reasons.MALFORMED_REPORT
+        reason = _exact_reason(report, accepted) or silo_reasons.MALFORMED_REPORT
     elif not silo.alive:
         reason = silo_reasons.NEVER_SEEN if silo.alive is None else silo_reasons.AGENT_SILENT
     elif report.malformed:
@@ -152,7 +152,7 @@ def _reported_status(
     elif refused:  # whatever the agent reports, the client cannot connect without a valid certificate
         reason = silo_reasons.CERTIFICATE_REFUSED
     else:
-        reason = find_exact_reason(ready.reason, ready.message) or silo_reasons.NO_REPORT
+        reason = _exact_reason(report, ready) or silo_reasons.NO_REPORT
         is_held_up = silo_reasons.category_of(reason).is_in_queue or reason == silo_reasons.TAKING_SNAPSHOT
         is_ready = ready.is_true or (bool(report.pause) and not is_held_up)
     return SiloStatus(
@@ -163,7 +163,7 @@ def _reported_status(
         ready=is_ready,
         reason=reason,
         message=trouble,
-        lacks=_lacking_resources(ready),
+        lacks=_lacking_resources(report, ready),
         failure=Failure.read(to_json(report.failure)) if report.failure else None,
         has_model=report.final_model is not None,
         missed_model=report.condition("Finished").reason == "NoModel",
@@ -173,12 +173,18 @@ def _reported_status(
     )
 
 
-def _lacking_resources(ready: Condition) -> tuple[str, ...] | None:
+def _exact_reason(report: ClientStatus, condition: Condition) -> str:
+    return report.exact_reason or find_exact_reason(condition.reason, condition.message)  # compat(0.11)
+
+
+def _lacking_resources(report: ClientStatus, ready: Condition) -> tuple[str, ...] | None:
     if ready and ready.status == "Unknown":
         return None
     if ready.reason == silo_reasons.WAITING_FOR_TURN:
         return (CLIENT_SLOT,)
-    return find_lacking_resources(ready.reason, ready.message)
+    if report.lacking_resources is not None:
+        return report.lacking_resources
+    return find_lacking_resources(ready.reason, ready.message)  # compat(0.11)
 
 
 def refuse_unsupported_agent(

@@ -43,7 +43,9 @@ def run_on_sample(
     """
     sample = script.folder / script.command.sample
     if not sample.exists():
-        raise Unsuitable(f"spec.app.sample: {sample} not found; specify a path relative to the manifest's folder")
+        raise Unsuitable(
+            f"{sample} not found; specify a path relative to the manifest's folder", field="spec.app.sample"
+        )
     start = describe_start(script, sample, ctx, UserProcess(StartedBy.SERVER), dp_sgd)
     try:
         with contextlib.closing(ScriptProcess(start, None)) as process:
@@ -56,7 +58,7 @@ def run_on_sample(
                 finish = ScriptTask("finish", job=JobConstants(metrics=list(own)), published=own)
                 process.ask(finish, {}, take_array, StepCounter())
     except Unsupported as error:
-        raise Unsuitable(f"spec.app.script: {error}") from None
+        raise Unsuitable(str(error), field="spec.app.script") from None
     return process.started
 
 
@@ -124,14 +126,15 @@ class SampleModelMaker(ModelMaker):
             return
         check_length(self._sample.rounds, job)
         if needs_optimizer_hooks(job) and self._sample.model.addresses is None:
-            raise Unsuitable(f"spec.app.script: {job.strategy} needs a torch module; use FedAvg, or `federate`")
+            raise Unsuitable(f"{job.strategy} needs a torch module; use FedAvg, or `federate`", field="spec.app.script")
 
     def check_initial_evaluation(self) -> None:
         if self._sample and not self._sample.has_trainer:
             raise Unsuitable(
-                "spec.evaluation.initial: a script with `rounds` has no validation before its first epoch; remove "
+                "a script with `rounds` has no validation before its first epoch; remove "
                 "this field, and evaluate the initial model in a separate job with spec.rounds.total: 0, or use a "
-                "trainer with `attach`"
+                "trainer with `attach`",
+                field="spec.evaluation.initial",
             )
 
     def check_evaluation(self, job: Mapping[str, Any] | None) -> None:
@@ -139,7 +142,7 @@ class SampleModelMaker(ModelMaker):
             return
         if job is None:
             fault = "`report` is called outside the loop over `rounds`"
-            raise Unsuitable(f"spec.app.script: {fault}; move it inside, {TO_EVALUATE}")
+            raise Unsuitable(f"{fault}; move it inside, {TO_EVALUATE}", field="spec.app.script")
         _check_report(*self._sample.reported, job)
         refuse_output(job)
 
@@ -147,17 +150,21 @@ class SampleModelMaker(ModelMaker):
 def _check_report(examples: int, metrics: Mapping[str, float], job: Mapping[str, Any]) -> None:
     if job["has_initial_file"]:
         remedy = "load the file in the script and remove this field, or validate inside a loop over `rounds`"
-        raise Unsuitable(f"spec.model.initial: a script that calls only `report` would not get this model; {remedy}")
+        raise Unsuitable(
+            f"a script that calls only `report` would not get this model; {remedy}", field="spec.model.initial"
+        )
     if undeclared := sorted(metrics.keys() - set(job["metrics"])):
-        raise Unsuitable(f"spec.metrics: lacks {', '.join(undeclared)}, which the script passes to `report`; add it")
+        raise Unsuitable(
+            f"lacks {', '.join(undeclared)}, which the script passes to `report`; add it", field="spec.metrics"
+        )
     if plain := find_plain(metrics, job["pooled_only"]):
         raise WrongResult(METRIC_NOT_POOLED, ", ".join(plain))
     count = as_count(examples)
     if count is None:
         raise Unsuitable(
-            "spec.app.script: the first argument of `report` is not an integer; pass the number of examples"
+            "the first argument of `report` is not an integer; pass the number of examples", field="spec.app.script"
         )
     try:
         MetricRules(is_evaluation_job=True, subgroups=job["subgroups"]).apply(count, dict(metrics))
     except Unsuitable as error:
-        raise Unsuitable(f"spec.app.script: on spec.app.sample, {error}") from None
+        raise Unsuitable(f"on spec.app.sample, {error}", field="spec.app.script") from None

@@ -264,8 +264,8 @@ class FlowerClient(Client):
         """
         if ctx.strategy_parameters.get("mu"):
             raise FlowerError(
-                "spec.strategy: Umbel cannot add a proximal term to a Flower app; use FedAvg here, and Flower's "
-                "FedProx in the app"
+                "Umbel cannot add a proximal term to a Flower app; use FedAvg here, and Flower's FedProx in the app",
+                field="spec.strategy",
             )
         plan, _ = self._get_plan(ctx)
         if plan is None:
@@ -277,7 +277,9 @@ class FlowerClient(Client):
             is_mistake = ctx.strategy == DEFAULT_STRATEGY
         if is_mistake:
             app_strategy = type(plan.strategy).__name__
-            raise FlowerError(f"spec.strategy: does not match the Flower app's {app_strategy}; use {plan.equivalent}")
+            raise FlowerError(
+                f"does not match the Flower app's {app_strategy}; use {plan.equivalent}", field="spec.strategy"
+            )
 
     def _check_weight(self, weight: int, ctx: Context) -> None:
         """Checks that the app's weight equals the weight that the server fixed before the round.

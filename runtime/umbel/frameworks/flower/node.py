@@ -22,7 +22,9 @@ def run_config(defaults: Mapping[str, Any] | None, ctx: Context) -> dict[str, An
     for key in overrides:
         if defaults is not None and key not in defaults:
             remedy = nearest(key, list(defaults)) if defaults else "add it there"
-            raise FlowerError(f"spec.app.config.{key}: is not in [tool.flwr.app.config] of pyproject.toml; {remedy}")
+            raise FlowerError(
+                f"is not in [tool.flwr.app.config] of pyproject.toml; {remedy}", field=f"spec.app.config.{key}"
+            )
     return {**(defaults or {}), **overrides}
 
 

@@ -370,7 +370,7 @@ def _shuffle_into_batches(
     generators = [np.random.default_rng(sequence(ctx.seed, ctx.round, silo)) for silo in silos]
     epochs = float(ctx.config.get("epochs", 1))
     if epochs % 1:
-        raise Unsupported(f"spec.app.config.epochs is {epochs:g}; federate_many needs an integer")
+        raise Unsupported(f"is {epochs:g}; federate_many needs an integer", field="spec.app.config.epochs")
     for _ in range(int(epochs)):
         padded_count = -(-max_count // batch_size) * batch_size  # rounded up to whole batches
         rows = np.zeros((len(silos), padded_count), np.int64)

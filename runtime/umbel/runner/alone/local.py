@@ -14,6 +14,7 @@ from umbel.client.environment.job_modules import imports_from
 from umbel.client.loader import load_code
 from umbel.common import files
 from umbel.common.contracts import table_environment, trial_messages
+from umbel.common.contracts.error_lines import find_error_text
 from umbel.common.contracts.gain_baselines import BaselineMetrics, MetricExtremes, TrialMetrics, needs_trials
 from umbel.common.processes.popen import running_module
 from umbel.errors import CliError, UmbelError
@@ -27,7 +28,6 @@ from umbel.runner.alone.training import leave_others_out, say, train_alone
 from umbel.runner.directory import RunDirectory
 from umbel.runner.preparation import prepared
 from umbel.simulation.settings import SimulationPlan
-from umbel.status.decoder import find_error_text
 
 LOG = "trial.log"
 LAST = "evaluation.json"

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from umbel.common.contracts.failure_report import describe_end
+from umbel.common.contracts.initial_fault import InitialFault
 from umbel.common.contracts.script_length import SCRIPT_ROUNDS, expected_total
 from umbel.common.processes.popen import running_module
 from umbel.errors import CliError
@@ -24,7 +25,6 @@ from umbel.sizing.advice import resource_warnings, timeout_warnings
 from umbel.sizing.job import JobNeeds, job_needs, most_ranks
 from umbel.sizing.need import as_quantity
 from umbel.sizing.silo import ADAMW_COPIES, with_checkpoints
-from umbel.status.decoder import names_field
 from umbel.tensors import codecs
 from umbel.tensors.file_format import NAMES
 from umbel.tensors.frozen import ScriptFrozen, describe_sent
@@ -73,11 +73,13 @@ def write_initial(job: FederatedJob, folder: Path, variables: Mapping[str, str] 
         ) as child:
             output, _ = child.communicate()
         if child.returncode != 0:
-            output_lines = output.decode("utf-8", "replace").strip().splitlines()
+            printed = output.decode("utf-8", "replace")
+            output_lines = printed.strip().splitlines()
             fault = output_lines[-1].removeprefix("umbel: ") if output_lines else f"exit code {child.returncode}"
             if child.returncode < 0:
                 fault = f"the process that ran `initial` {describe_end(child.returncode)}"
-            raise CliError(fault if names_field(fault) else f"spec.app.client: {job.spec.app.client}: {fault}")
+            has_field = child.returncode > 0 and (InitialFault.read(printed) or InitialFault()).field
+            raise CliError(fault if has_field else f"spec.app.client: {job.spec.app.client}: {fault}")
         yield file
 
 

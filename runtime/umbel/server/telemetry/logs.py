@@ -24,7 +24,7 @@ EVENTS: dict[str, Mapping[str, type]] = {
     "prepared": {},
     "resumed": {"round": int, "skipped_checkpoints": int},
     "initial_model": {"tensors": int, "bytes": int},
-    "may_not_fit": {"message": str},
+    "may_not_fit": {"message": str, "advised_memory": str},
     "traces_missing": {},  # OpenTelemetry is not in the image
     "ready": {"federation": str, "admin": str, "http": str},
     "round": {"round": int, "attempt": int, "outcome": str, "reason": str, "seconds": float},

@@ -9,7 +9,6 @@ from typing import Literal
 from umbel.common.contracts import exit_codes
 from umbel.common.contracts.failure_report import MEMORY
 from umbel.status import reasons
-from umbel.status.decoder import NOT_ENOUGH
 from umbel_operator.agent.backends.container import describe, spec
 from umbel_operator.agent.backends.container.spec import ContainerSpec
 from umbel_operator.agent.backends.local import client_command, restarts
@@ -24,7 +23,7 @@ from umbel_operator.agent.settings.site import ProcessSettings, SiteFile
 from umbel_operator.agent.storage.directory import ClientFolder
 from umbel_operator.agent.values.client_records import ClientStart
 from umbel_operator.agent.values.federatedclient import FederatedClient, ServerAddress
-from umbel_operator.agent.values.managed_client import Diagnosis, failed, not_ready, ready, without_gpu
+from umbel_operator.agent.values.managed_client import Diagnosis, failed, not_placed, not_ready, ready, without_gpu
 from umbel_operator.agent.values.plan import Clocks, Draft
 from umbel_operator.api.names import short_hash
 
@@ -172,9 +171,9 @@ class ProcessClient(FolderClient):
         if start.stopping is not None:
             return not_ready(reasons.PENDING, "the client is being restarted with its new settings")
         state = self._state(own_folder)
-        if state.leader and state.awaited_gpus:  # in a pod's words, by which the hub lets jobs take turns
-            return not_ready(
-                reasons.UNSCHEDULABLE, f"other jobs or trials are using the silo's GPUs{NOT_ENOUGH}{state.awaited_gpus}"
+        if state.leader and state.awaited_gpus:
+            return not_placed(
+                reasons.UNSCHEDULABLE, "other jobs or trials are using the silo's GPUs", state.awaited_gpus.split(", ")
             )
         if state.leader and state.starting and not start.failures:
             pending = not_ready(reasons.PENDING, "the client's image is being pulled, or its container started")

@@ -8,7 +8,6 @@ from unit.operator.agent.asking import AskingSilo
 from unit.operator.agent.at_work import until
 from unit.operator.agent.silo import client
 
-from umbel.status.decoder import find_exact_reason
 from umbel_operator.agent.values.answers import answered, answers_text, approval_state, read_answers, until_changed_text
 from umbel_operator.agent.values.request import request_of
 from umbel_operator.api.conditions import find
@@ -18,7 +17,7 @@ async def deny_and_resubmit(silo: AskingSilo, *options: str) -> None:
     """Denies job "a", which is then deleted. Another job is answered before the next version arrives."""
     await silo.command("deny", "a", "--note=logs patient IDs", *options)
     await silo.reaches("a", "Denied")
-    assert find_exact_reason("Denied", message(silo)) == ("ChangesRequested" if options else "Denied")
+    assert silo.hub.clients["a-x"]["status"].get("exactReason") == ("ChangesRequested" if options else None)
     silo.hub.remove("a-x")
     silo.submit("b")
     await until(lambda: silo.requests().keys() == {"b-x"})
@@ -57,6 +56,7 @@ async def test_a_plain_denial_stays_until_it_is_lifted(tmp_path: Path) -> None:
         await deny_and_resubmit(silo)
         assert await silo.decided("a") == ["Denied"]
         assert "denied an earlier version" in message(silo)
+        assert silo.hub.clients["a-x"]["status"]["exactReason"] == "DeniedEarlier"
         await silo.command("approve", "a")
         await silo.reaches("a", "PolicyAllows")
 
