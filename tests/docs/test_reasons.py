@@ -21,7 +21,7 @@ PAGES = ("reference/conditions.md", "reference/slurm.md", "troubleshooting.md")
 WORD = re.compile(r"[A-Z]+[a-z][A-Za-z]*")
 # The place of the reason among the arguments.
 CALLS = {
-    **dict.fromkeys(("ready", "not_ready", "failed", "BackendError", "Decision", "PodState"), 0),
+    **dict.fromkeys(("ready", "not_ready", "not_placed", "failed", "BackendError", "Decision", "PodState"), 0),
     **dict.fromkeys(("JobStatus", "JobOutcome", "RecordEvent"), 1),
     "Condition": 2,
 }

@@ -164,5 +164,5 @@ def _without_local(arrays: Mapping[str, Array], local: Iterable[str]) -> dict[st
     patterns = list(local)
     shared = {name: array for name, array in arrays.items() if not matches(name, patterns)}
     if arrays and not shared:
-        raise InitialModelError("spec.model.localParameters matches every tensor; at least one tensor must be shared")
+        raise InitialModelError("spec.model.localParameters: matches every tensor; at least one tensor must be shared")
     return shared

@@ -75,7 +75,7 @@ def create_simulator(
     private = {name: array.copy() for name, array in own.items() if matches(name, local)}
     shared = {name: array for name, array in loaded_model.arrays.items() if not matches(name, local)}
     if not shared:
-        raise ClientError("spec.model.localParameters matches every tensor; at least one tensor must be shared")
+        raise ClientError("spec.model.localParameters: matches every tensor; at least one tensor must be shared")
     own_private = _make_own_private(code.client, plan) if private and code.client else {}
     layout = loaded_model.layout(sorted(shared))  # in a server's order
     model = _pack_arrays(layout, shared)
