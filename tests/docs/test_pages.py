@@ -12,8 +12,8 @@ import yaml
 import umbel
 from umbel.job import parse, resolve
 from umbel.rounds import reasons
-from umbel.status.job_reasons import ENDINGS
 from umbel.server.telemetry.metric_names import METRICS, DeclaredMetric
+from umbel.status.job_reasons import ENDINGS
 from umbel_operator.agent.settings.sbatch_options import CLASHES, SITE_OPTIONS
 
 from .text import ROOT, Block, anchors, blocks, items, links, pages, tracked
