@@ -135,6 +135,7 @@ def test_a_silos_volume_has_room_for_the_frozen_weights_that_a_trainer_saves() -
 def test_a_server_that_may_fit_only_gets_a_warning(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     container(tmp_path, monkeypatch, "0::/", {"memory.max": 300 * MIB})
     assert "but has 300Mi; raise it to 1Gi" in advice.check_server(job(), bfloat16(0.01), GIB)
+    assert advice.advise_server_memory(job(), bfloat16(0.01)) == "1Gi"
 
 
 @pytest.mark.parametrize(

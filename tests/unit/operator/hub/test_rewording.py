@@ -4,12 +4,12 @@ from typing import Any
 
 import pytest
 
-from umbel.job import Silo
+from umbel.job import JobError, Silo, parse
 from umbel_operator.hub.cache.trim import trimmed
 from umbel_operator.hub.observed import SiloState
 from umbel_operator.hub.planning.participants import silo_statuses
 
-from .world import started
+from .world import federated_job, started
 
 GPU = "nvidia.com/gpu"
 WORDINGS = ("", "no room", "the node is full: not enough luck")
@@ -53,3 +53,9 @@ def test_a_servers_last_message_is_no_warning() -> None:
     world.settle()
     assert world.said("Complete") == ("True", "AllRoundsCommitted")
     assert "endWarnings" not in world.status
+
+
+def test_a_manifests_error_lists_its_unknown_fields() -> None:
+    with pytest.raises(JobError) as raised:
+        parse(federated_job(rounds={"total": -1, "tempo": "later"}))
+    assert raised.value.unknown_fields == ["spec.rounds.tempo"]
