@@ -100,12 +100,10 @@ class Occupant:
             earlier job. "Garbage" if its owner is an earlier job of this name, so that Kubernetes' garbage collector
             should delete it. "Terminating" if it is about to be deleted. "Foreign" if somebody else owns it; such an
             object is never written to.
-        job_uid: The job uid in the object's label, which is not this job's uid.
     """
 
     owner: Literal["Job", "Garbage", "Terminating", "Foreign"]
     uid: str
-    job_uid: str = ""
 
     @property
     def is_leaving(self) -> bool:

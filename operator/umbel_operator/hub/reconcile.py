@@ -165,7 +165,6 @@ def _plan_job(
         model=released_model(identity, job, observed.server.reported, stage, before.model),
         now=now,
         admission=verdict,
-        running=running,
         late_edits=edits,
     )
     return _plan_writes(view, pod, waiting)

@@ -142,33 +142,6 @@ class _Evaluator:
         return np.array([*numbers, np.nan])[positions]
 
 
-def intermediate_values(
-    expression: Expression,
-    batch: Mapping[str, Values],
-    levels: Mapping[str, Sequence[Label]],
-    results: Mapping[EarlierResult, Values],
-) -> dict[int, Values]:
-    """Returns the values of the expression's parts, by their `id`. A value is NaN in the rows that do not use it."""
-    rows = len(next(iter(batch.values())))
-    evaluator = _RecordingEvaluator(batch, levels, results, rows)
-    with np.errstate(all="ignore"):
-        evaluator.values(expression, np.ones(rows, np.bool_))
-    return evaluator.recorded
-
-
-class _RecordingEvaluator(_Evaluator):
-    """An evaluation that keeps the values of each part."""
-
-    @functools.cached_property
-    def recorded(self) -> dict[int, Values]:
-        return {}
-
-    def values(self, expression: Expression, needed: Mask) -> Values:
-        values = super().values(expression, needed)
-        self.recorded[id(expression)] = np.where(needed, values, np.nan)
-        return values
-
-
 def _calendar(days: Values) -> tuple[Values, Values]:
     """Returns the year, and a number that orders the days within a year. Both are NaN outside the years 1 to 9999."""
     valid = (days >= FIRST_DAY) & (days <= LAST_DAY)

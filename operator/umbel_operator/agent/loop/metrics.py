@@ -12,7 +12,6 @@ from umbel.status import reasons
 from umbel.status.categories import Category
 
 STATES = ("Running", "Waiting", "Suspended", "Finished", "Failing", "NotAccepted")
-KINDS = ("FederatedClient", "Hub")
 REASONS = ("Hub", "Silo", "Program")
 # The labels of fl_agent_jobs_refused. It counts every kind of denial as Denied.
 REFUSALS = (*(row.name for row in reasons.REASONS.values() if row.category is Category.REFUSED), reasons.DENIED)

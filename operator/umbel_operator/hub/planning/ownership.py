@@ -32,12 +32,12 @@ def occupant(live: Mapping[str, Any], obj: Mapping[str, Any]) -> Occupant:
     # The job's volume has no owner, so only its name is left if somebody has removed its label.
     is_own_volume = not labeled_uid and meta["name"] == names.model_volume(job["name"], uid)
     if {job["uid"], uid} & owners or is_own_volume:
-        return Occupant("Job", meta["uid"], labeled_uid)
+        return Occupant("Job", meta["uid"])
     labels_of_namesake = {names.MANAGED_BY: "umbel", names.JOB: job["name"], names.JOB_NAMESPACE: job["namespace"]}
     is_of_earlier_job = labeled_uid and labels_of_namesake.items() <= labels.items()
     # A model volume has the uid of its job in its name, so another job's volume is never this job's to write to.
     if not is_of_earlier_job or live["kind"] == "PersistentVolumeClaim":
-        return Occupant("Foreign", meta["uid"], labeled_uid)
+        return Occupant("Foreign", meta["uid"])
     if "deletionTimestamp" in meta:
-        return Occupant("Terminating", meta["uid"], labeled_uid)
-    return Occupant("Garbage" if owners else "Job", meta["uid"], labeled_uid)
+        return Occupant("Terminating", meta["uid"])
+    return Occupant("Garbage" if owners else "Job", meta["uid"])

@@ -28,7 +28,6 @@ class JobView:
         url: The address at which silos reach the server, or None if there is none yet.
         model: The newest released model, as the status describes it.
         admission: The admission decision, or None for a job that is suspended or over.
-        running: The spec in the server's ConfigMap, or None if that is missing or was modified. See `running_spec`.
         late_edits: The fields that were edited after the job's end. ``job`` has their earlier values.
     """
 
@@ -44,7 +43,6 @@ class JobView:
     model: ModelStatus | None
     now: float
     admission: JobAdmission | None = None
-    running: Object | None = None
     late_edits: tuple[str, ...] = ()
 
     @property

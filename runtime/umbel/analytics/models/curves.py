@@ -4,7 +4,7 @@ Counts have the shape (group, censored or event, moment), where moment m stands 
 """
 
 import math
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 import numpy as np
@@ -35,11 +35,6 @@ class TimeGrid:
 
     def time(self, moment: int) -> float:
         return snapped(moment * self.unit, 14)
-
-    def moments(self, times: Collection[float]) -> list[int]:
-        """Returns the moments of those times at which rows are counted."""
-        positions = [time / self.unit for time in times]
-        return sorted({round(position) for position in positions if math.isclose(position, round(position))})
 
     def steps(self, counts: Counts) -> list[int]:
         """Returns the moments of the grid that end an interval with some count."""

@@ -106,10 +106,6 @@ class Column(Part):
         return bool(self.levels or self.cuts or self.labels)
 
     @property
-    def is_derived(self) -> bool:
-        return bool(self.compute or self.cuts or self.labels)
-
-    @property
     def inputs(self) -> tuple[str, ...]:
         """The columns that `compute` names. Empty if it cannot be parsed, which the checks report."""
         with contextlib.suppress(NotationError):

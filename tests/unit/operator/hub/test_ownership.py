@@ -89,7 +89,7 @@ def test_a_deleted_model_volume_is_reported_and_so_are_lost_rounds() -> None:
 
 def test_a_job_waits_until_objects_of_an_earlier_job_are_gone() -> None:
     world = World()
-    world.occupants = {SERVICE: Occupant("Terminating", "it", "earlier")}
+    world.occupants = {SERVICE: Occupant("Terminating", "it")}
     plan = world.plan()
     written = {action.obj["kind"] for action in plan.actions if isinstance(action, Apply)}
     assert "ConfigMap" in written
@@ -102,7 +102,7 @@ def test_a_job_waits_until_objects_of_an_earlier_job_are_gone() -> None:
 
 def test_objects_that_the_garbage_collector_leaves_are_orphaned_after_a_while() -> None:
     world = World()
-    world.occupants = {SERVICE: Occupant("Garbage", "it", "earlier")}
+    world.occupants = {SERVICE: Occupant("Garbage", "it")}
     world.obj["metadata"]["creationTimestamp"] = timestamp(world.now - 1)
     assert Orphan(*SERVICE, "it") not in world.plan().actions
     assert world.plan().again <= 2
@@ -112,7 +112,7 @@ def test_objects_that_the_garbage_collector_leaves_are_orphaned_after_a_while() 
 
 def test_orphaned_objects_are_adopted_except_a_stateful_set() -> None:
     world = World()
-    world.occupants = {key: Occupant("Job", "it", "earlier") for key in (SERVICE, STATEFUL_SET)}
+    world.occupants = {key: Occupant("Job", "it") for key in (SERVICE, STATEFUL_SET)}
     actions = world.plan().actions
     assert [a.uid for a in actions if isinstance(a, Apply) and a.obj["kind"] == "Service"] == ["it", None]
     assert Delete("StatefulSet", "default", "digits-server", "it") in actions
