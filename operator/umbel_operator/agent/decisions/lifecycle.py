@@ -1,13 +1,12 @@
 """Decides whether a client is to run, and whether its final model has been kept. Pure."""
 
-import json
 import re
 from dataclasses import dataclass
-from typing import Any
 
 from umbel.common.contracts.client_pause import PAUSED_KEY
 from umbel.status import reasons
 from umbel_operator.agent.decisions import terms as job_terms
+from umbel_operator.agent.values.client_records import parse_object
 from umbel_operator.agent.values.federatedclient import FederatedClient
 from umbel_operator.agent.values.plan import Clocks
 from umbel_operator.api.conditions import Condition
@@ -77,35 +76,35 @@ def client_stage(
 def final_of(message: str) -> int | None:
     """Reads the round of the final model from the message that a client leaves when it ends (`umbel client --pod`,
     `--report`)."""
-    round_ = _parse_message(message).get("final")
+    round_ = parse_object(message).get("final")
     return round_ if isinstance(round_, int) and not isinstance(round_, bool) and 0 <= round_ <= 10**9 else None
 
 
 def code_failed(message: str) -> bool:
     """Whether a client's last message says that the user's code has failed."""
-    content = _parse_message(message)
+    content = parse_object(message)
     return content.get("codeFailed") is True and content.get("final") is None
 
 
 def says_paused(message: str) -> bool:
     """Whether a client's last message says that it has paused."""
-    return _parse_message(message).get(PAUSED_KEY) is True
+    return parse_object(message).get(PAUSED_KEY) is True
 
 
 def rounds_sent(message: str) -> str | None:
     """Reads from a client's last message for which rounds it has sent an update."""
-    return _valid_rounds(_parse_message(message).get("sent"))
+    return _valid_rounds(parse_object(message).get("sent"))
 
 
 def rounds_so_far(message: str) -> str | None:
     """Like `rounds_sent`, for the message of a client that was stopped or killed before the job's end."""
-    return _valid_rounds(_parse_message(message).get("sentSoFar"))
+    return _valid_rounds(parse_object(message).get("sentSoFar"))
 
 
 def settings_to_raise(message: str) -> str:
     """Reads the message of a client whose job does not fit. Returns, for example, "state.size in the site file to 3Gi",
     or "" for any other message."""
-    needs = _parse_message(message).get("needs")
+    needs = parse_object(message).get("needs")
     settings = {"memory": "spec.silos[].resources.limits.memory", "volume": "state.size in the site file"}
     return " and ".join(
         f"{setting} to {needs[name]}"
@@ -116,15 +115,6 @@ def settings_to_raise(message: str) -> str:
 
 def _valid_rounds(rounds: object) -> str | None:
     return rounds if isinstance(rounds, str) and re.fullmatch(r"([0-9]{1,9} of )?[0-9,-]{0,2000}", rounds) else None
-
-
-def _parse_message(message: str) -> dict[str, Any]:
-    """Parses the message. The user's code may have written anything into it, so other text counts as empty."""
-    try:
-        content = json.loads(message)
-    except ValueError, RecursionError:
-        return {}
-    return content if isinstance(content, dict) else {}
 
 
 def _finished_condition(round_: int | None) -> Condition:

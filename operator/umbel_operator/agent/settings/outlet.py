@@ -5,25 +5,21 @@ import re
 from typing import Annotated
 
 from pydantic import AfterValidator, Field
-from pydantic_core import PydanticCustomError
 
 from umbel.manifest.errors import shown
 from umbel.manifest.fields.scalars import DnsName, Integer, Part
 from umbel.wire.address import split
+from umbel_operator.agent.settings.site_values import wrong
 
 ENDPOINT = re.compile(r"(?:[a-z0-9](?:[-a-z0-9.]*[a-z0-9])?|\[(?P<v6>[0-9a-f:.]+)\]):(?P<port>[0-9]{1,5})\Z")
 ANYWHERE = ("0.0.0.0", "::")
-
-
-def _error(fault: str, remedy: str) -> PydanticCustomError:
-    return PydanticCustomError("umbel", "{fault}; {remedy}", {"fault": fault, "remedy": remedy})
 
 
 def _endpoint(text: str) -> str:
     match = ENDPOINT.match(text)
     if match is None or int(match["port"]) > 65535 or (match["v6"] and not _is_v6(match["v6"])):
         like = "use a value like 10.0.0.1:0 or [fd00::1]:0, with 0 for any free port"
-        raise _error(f"{shown(text)} is not HOST:PORT", like)
+        raise wrong(f"{shown(text)} is not HOST:PORT", like)
     return text
 
 

@@ -10,6 +10,7 @@ from typing import BinaryIO, Protocol
 
 from umbel.common import kept_log
 from umbel.common.contracts import kept_files
+from umbel.common.files import open_untrusted
 from umbel.errors import CliError
 from umbel_operator import kube
 from umbel_operator.agent.audit import entries
@@ -177,7 +178,7 @@ def _find_complaint(status: kube.Object) -> str:
 def _copy_file(path: Path, into: BinaryIO) -> int:
     """Returns the size. The job's code can write there, so no link is followed and no pipe is waited for."""
     try:
-        with open(path, "rb", opener=lambda name, flags: os.open(name, flags | os.O_NOFOLLOW | os.O_NONBLOCK)) as file:
+        with open(path, "rb", opener=open_untrusted) as file:
             shutil.copyfileobj(file, into)
             return file.tell()
     except FileNotFoundError:

@@ -342,11 +342,7 @@ def _read_number(path: Path) -> float | None:
 def _read_text(path: Path) -> str | None:
     """Reads at most a megabyte; None if the file does not exist. Follows no link, and does not wait for a pipe."""
     try:
-        with open(path, "rb", opener=_open_as_it_is) as file:
+        with open(path, "rb", opener=files.open_untrusted) as file:
             return (file.read(READ_BYTES) or b"").decode("utf-8", "replace")
     except FileNotFoundError, NotADirectoryError:
         return None
-
-
-def _open_as_it_is(path: str, flags: int) -> int:
-    return os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK)

@@ -45,7 +45,7 @@ class Owner:
 
     @staticmethod
     def parse(text: str) -> Owner | None:
-        fields = _parse_object(text)
+        fields = parse_object(text)
         client, job, namespace, uid = (fields.get(name) for name in ("client", "job", "job_namespace", "job_uid"))
         if not all(isinstance(name, str) for name in (client, job, namespace, uid)):
             return None
@@ -96,7 +96,7 @@ class ClientStart:
     def parse(text: str) -> ClientStart | None:
         """Ignores fields that a later version has added. A client whose record cannot be read would be started
         twice."""
-        fields = _parse_object(text)
+        fields = parse_object(text)
         known = {field.name for field in dataclasses.fields(ClientStart)}
         try:
             values = {name: value for name, value in fields.items() if name in known}
@@ -106,7 +106,8 @@ class ClientStart:
             return None
 
 
-def _parse_object(text: str) -> dict[str, Any]:
+def parse_object(text: str) -> dict[str, Any]:
+    """Parses a JSON object. The user's code may have written anything into it, so other text counts as empty."""
     try:
         fields = json.loads(text)
     except ValueError, RecursionError:

@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
-from umbel.wire.pki import CLOCK_SKEW, RENEW_AFTER, silo_id
+from umbel.wire.pki import CLOCK_SKEW, renewal, silo_id
 
 FIRST_SUBJECT = "umbel member"
 PrivateKey = ec.EllipticCurvePrivateKey
@@ -90,12 +90,9 @@ def fault(key: PrivateKey, certificate: str, authorities: str, trust_domain: str
 def renew_at(certificate: str) -> float | None:
     """Returns when to ask for the next certificate; None if this is not a certificate."""
     try:
-        parsed = x509.load_pem_x509_certificate(certificate.encode())
-        start = parsed.not_valid_before_utc.timestamp()
-        end = parsed.not_valid_after_utc.timestamp()
+        return renewal(certificate.encode())
     except UNREADABLE:
         return None
-    return start + RENEW_AFTER * (end - start)
 
 
 def expiry(certificate: str) -> float | None:

@@ -12,7 +12,7 @@ import os
 import random
 import socket
 import ssl
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -185,14 +185,10 @@ async def connect(
             return host, reader, writer
         await close(writer)
         faults.append(f"{host}: a different program is listening")
-    raise ChannelError(f"rank 0 cannot be reached at port {addresses.port} ({_join_faults(faults)})")
+    raise ChannelError(f"rank 0 cannot be reached at port {addresses.port} ({'; '.join(faults)})")
 
 
 async def close(writer: asyncio.StreamWriter) -> None:
     writer.close()
     with contextlib.suppress(OSError, asyncio.CancelledError):
         await writer.wait_closed()
-
-
-def _join_faults(faults: Iterable[str]) -> str:
-    return "; ".join(faults)

@@ -5,7 +5,6 @@ whose volume it cannot reach. Both have the same lines, so one function reads bo
 """
 
 import logging
-import os
 import re
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -85,14 +84,10 @@ def read_lateness(state: Path) -> dict[str, MissedDeadlines]:
     """Returns the missed deadlines by task, from the file in a client's state. The job's code can write there, so no
     link is followed and no pipe is waited for."""
     try:
-        with open(state / FILE, "rb", opener=_open_plain_file) as file:
+        with open(state / FILE, "rb", opener=files.open_untrusted) as file:
             return parse_lateness(file.read(MAX_FILE_BYTES) or b"")
     except OSError:
         return {}
-
-
-def _open_plain_file(path: str, flags: int) -> int:
-    return os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK)
 
 
 def parse_lateness(text: bytes) -> dict[str, MissedDeadlines]:

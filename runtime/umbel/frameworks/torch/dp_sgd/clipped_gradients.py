@@ -27,7 +27,7 @@ from umbel.frameworks.common import dp_sgd_refusals as refusals
 from umbel.frameworks.common.dp_sgd_refusals import refusal
 from umbel.frameworks.torch.device_memory import reraise_gpu_failure
 from umbel.frameworks.torch.dp_sgd.buckets import make_buckets
-from umbel.frameworks.torch.dp_sgd.clipping import Clipping, combine_norms
+from umbel.frameworks.torch.dp_sgd.clipping import Clipping, at_least_float32, combine_norms
 from umbel.frameworks.torch.dp_sgd.factors import Factors, GhostPlan, LayerRecorder, plan_ghost_clipping
 from umbel.frameworks.torch.dp_sgd.gradient_counts import GradientCounts
 from umbel.frameworks.torch.dp_sgd.limits import MicrobatchLimits
@@ -106,7 +106,7 @@ class ClippedGradients:
         # A person's gradients are averaged before they are clipped, so they have to be materialized.
         sizes = torch.tensor(microbatch.sizes)
         unit_of_example = torch.repeat_interleave(sizes)  # sizes [2, 1] give [0, 0, 1]
-        sums: list[Any] = [p.new_zeros((len(sizes), *p.shape), dtype=_at_least_float32(p)) for p in self.parameters]
+        sums: list[Any] = [p.new_zeros((len(sizes), *p.shape), dtype=at_least_float32(p)) for p in self.parameters]
         for indices, gradients in self._per_example_gradients(microbatch, factored=False):
             units = unit_of_example[indices]
             for total, rows in zip(sums, gradients, strict=True):
@@ -347,7 +347,3 @@ def _require_scalar(loss: Any) -> Tensor:
         actual = f"a tensor of shape {tuple(loss.shape)}" if isinstance(loss, Tensor) else f"a {type(loss).__name__}"
         raise refusal(refusals.NO_NUMBER, actual)
     return loss.reshape(())
-
-
-def _at_least_float32(tensor: Tensor) -> torch.dtype:
-    return torch.promote_types(tensor.dtype, torch.float32)

@@ -9,6 +9,10 @@ from torch import Tensor
 from umbel.privacy.torch_noise import has_float64
 
 
+def at_least_float32(tensor: Tensor) -> torch.dtype:
+    return torch.promote_types(tensor.dtype, torch.float32)
+
+
 def combine_norms(parts: Sequence[Tensor]) -> Tensor:
     """Returns each example's norm from the norms of its gradient's parts, on the device of the first part."""
     device = parts[0].device

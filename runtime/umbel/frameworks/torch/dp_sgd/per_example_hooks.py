@@ -25,7 +25,7 @@ from umbel.frameworks.common import dp_sgd_refusals as refusals
 from umbel.frameworks.common.dp_sgd_refusals import refusal
 from umbel.frameworks.torch.device_memory import reraise_gpu_failure
 from umbel.frameworks.torch.dp_sgd.batches import DrawnBatch, LoaderProxy
-from umbel.frameworks.torch.dp_sgd.clipping import combine_norms
+from umbel.frameworks.torch.dp_sgd.clipping import at_least_float32, combine_norms
 from umbel.frameworks.torch.dp_sgd.limits import MicrobatchLimits
 from umbel.sdk.api import Unsupported
 
@@ -87,7 +87,7 @@ class BackwardPass:
                     earlier = chunk.by_example.get(parameter)
                     chunk.by_example[parameter] = rows if earlier is None else earlier + rows
             for parameter, rows in chunk.by_example.items():
-                total = rows.sum(0, dtype=_at_least_float32(rows))
+                total = rows.sum(0, dtype=at_least_float32(rows))
                 sums[parameter] = total + sums[parameter] if parameter in sums else total
             norm_sum = chunk.norms().sum() + norm_sum
             yield chunk
@@ -283,12 +283,8 @@ def _compute_layer_gradients(
 
 def _row_norms(rows: Tensor) -> Tensor:
     flat = rows.reshape(len(rows), -1)
-    norms: Tensor = torch.linalg.vector_norm(flat, dim=1, dtype=_at_least_float32(flat))
+    norms: Tensor = torch.linalg.vector_norm(flat, dim=1, dtype=at_least_float32(flat))
     return norms
-
-
-def _at_least_float32(tensor: Tensor) -> torch.dtype:
-    return torch.promote_types(tensor.dtype, torch.float32)
 
 
 @contextlib.contextmanager
