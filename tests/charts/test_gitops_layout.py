@@ -5,7 +5,7 @@ import re
 import pytest
 
 from umbel.job import parse, resolve
-from umbel_operator.hub import reasons
+from umbel.status import job_reasons as reasons
 
 from .argocd import LAYOUT, applications, render
 

@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any
 
 import umbel_operator
+from umbel.status import job_reasons as reasons
 from umbel.status.reasons import REASONS
-from umbel_operator.hub import reasons
 
 PACKAGE = Path(umbel_operator.__file__).parent
 DOCS = Path(__file__).parents[2] / "docs"

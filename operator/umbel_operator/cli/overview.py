@@ -7,23 +7,19 @@ from typing import TYPE_CHECKING
 
 from umbel.common.contracts import job_states
 from umbel.errors import CliError
+from umbel.status import job_reasons as reasons
+from umbel.status.job_reasons import look_up_state, look_up_unready
 from umbel.status.silos import APPROVAL_PENDING
 from umbel.wire import pki
 from umbel_operator.api.conditions import Condition, seconds, timestamp
 from umbel_operator.api.job_status import FederatedJobStatus
 from umbel_operator.api.silo_status import read_silo_status
-from umbel_operator.api.stored_status import read_status, read_summary
+from umbel_operator.api.stored_status import read_status, read_summary, state_of
 from umbel_operator.cli.silo_list import INVITATION_EXPIRED, READY, UNKNOWN, silo_state
-from umbel_operator.hub import reasons
 from umbel_operator.hub.ca import rotation
 from umbel_operator.hub.ca.rotation import CA_SECRET, Keys
 from umbel_operator.hub.join import address
 from umbel_operator.hub.planning.participants import named
-from umbel_operator.hub.reason_table import (
-    look_up_state,
-    look_up_unready,
-    state_of,
-)
 from umbel_operator.kube import CONFIG_MAP, FEDERATED_JOB, LEASE, SECRET, SILO, Kube, Object
 from umbel_operator.service.health import DEAF_SECONDS, HEARTBEAT
 

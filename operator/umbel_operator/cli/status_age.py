@@ -9,10 +9,7 @@ from collections.abc import Sequence
 from umbel.common.contracts import job_states
 from umbel.report.units import as_duration
 from umbel_operator.api.conditions import seconds
-from umbel_operator.api.stored_status import read_summary
-from umbel_operator.hub.reason_table import (
-    state_of,
-)
+from umbel_operator.api.stored_status import read_summary, state_of
 from umbel_operator.hub.settings import HubSettings
 from umbel_operator.kube import LEASE, ApiError, Kube, Object
 from umbel_operator.kube.kubeconfig import AccessError

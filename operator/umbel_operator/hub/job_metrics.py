@@ -10,11 +10,11 @@ from umbel.common.contracts.failure_report import REASONS
 from umbel.manifest.checks.programs import runs_program
 from umbel.rounds import reasons as rounds
 from umbel.rounds.warnings import SILOS_MISSING
+from umbel.status import job_reasons as reasons
 from umbel_operator.api.conditions import seconds
 from umbel_operator.api.job_results import HistoryEntry
 from umbel_operator.api.job_status import NO_SILOS, FederatedJobStatus, StatusSummary
 from umbel_operator.api.stored_status import learning_curve, read_status, read_summary
-from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import Object
 from umbel_operator.service.metrics import (
     FAILURES,

@@ -35,13 +35,13 @@ from umbel.manifest.changes import changed_settings
 from umbel.manifest.fields.job import DEFAULTS_RELEASE
 from umbel.manifest.migration import has_rules_of, migrate
 from umbel.manifest.resolve import usual_updates
+from umbel.status import job_reasons as reasons
 from umbel_operator.api import evictions, names
 from umbel_operator.api.client_status import read_client_status
 from umbel_operator.api.conditions import Condition, seconds
 from umbel_operator.api.digest import digest
 from umbel_operator.api.job_status import FederatedJobStatus, StatusSummary
 from umbel_operator.api.stored_status import read_status
-from umbel_operator.hub import reasons
 from umbel_operator.hub.manifests import server
 from umbel_operator.hub.manifests.common import JobIdentity
 from umbel_operator.hub.observed import Object, Observed, ServerInstructions, key
@@ -138,7 +138,7 @@ def _plan_job(
         if parsed.spec.continue_from and before.continues is None and not recorded_outcome(before):
             return _plan_wait_for_earlier_job(obj, before, parsed, observed, now)
     except JobError as error:
-        return _plan_invalid_job(obj, before, observed, settings, running=running, fault=str(error), now=now)
+        return _plan_invalid_job(obj, before, observed, settings, running=running, error=error, now=now)
     if job is None and recorded_outcome(before):
         return JobPlan(again=_until_expired(obj, before, now))
     if job is None:
@@ -319,13 +319,14 @@ def _plan_invalid_job(
     observed: Observed,
     settings: HubSettings,
     running: Object | None,
-    fault: str,
+    error: JobError,
     now: float,
 ) -> JobPlan:
     """Plans for a job whose spec is invalid. A new job fails, or waits if the operator is too old for it. A running job
     goes on with the spec that it had, and a condition says what is wrong with the new one."""
     generation = obj["metadata"]["generation"]
-    mismatch = operator_too_old(fault)
+    fault = str(error)
+    mismatch = operator_too_old(error.unknown_fields)
     reason = reasons.VERSION_MISMATCH if mismatch else reasons.INVALID_SPEC
     refused = Condition(reasons.SPEC_ACCEPTED, "False", reason, mismatch or fault)
 

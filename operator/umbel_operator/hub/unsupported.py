@@ -10,10 +10,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from umbel.common.contracts.releases import OLDEST_SUPPORTED, is_too_old
+from umbel.status import job_reasons as reasons
 from umbel_operator.api import names
 from umbel_operator.api.silo_status import read_silo_status
 from umbel_operator.api.stored_status import read_summary
-from umbel_operator.hub import reasons
 from umbel_operator.hub.manifests.common import SERVER
 from umbel_operator.hub.planning.job_stage import defaults_of, recorded_outcome
 from umbel_operator.hub.planning.versions import can_be_continued, find_mismatch

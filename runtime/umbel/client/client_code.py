@@ -54,11 +54,13 @@ class ClientModelMaker(ModelMaker):
         if not isinstance(self._client, EvaluationClient):
             return
         if job is None:
-            raise Unsuitable(f"spec.app.client: has no `fit`; implement it, {TO_EVALUATE}")
+            raise Unsuitable(f"has no `fit`; implement it, {TO_EVALUATE}", field="spec.app.client")
         if not (job["has_initial_file"] or defines(self._client.app, "initial")):
             refuse_output(job)
         elif not defines(self._client.app, "num_examples"):
-            raise Unsuitable("spec.app.client: has no `num_examples`, which a job with a model needs; implement it")
+            raise Unsuitable(
+                "has no `num_examples`, which a job with a model needs; implement it", field="spec.app.client"
+            )
 
     def check_training(self, job: Context, zeros: Collection[str] | None, *, made: bool) -> None:
         if isinstance(self._client, Adapter):

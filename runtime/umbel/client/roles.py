@@ -129,7 +129,9 @@ class ModelMaker(ABC):
 def refuse_output(job: Mapping[str, Any]) -> None:
     """Raises Unsuitable if an evaluation job without a model is to copy one."""
     if job["has_output"]:
-        raise Unsuitable("spec.model.output: the code loads its own models, so the job has none to copy; remove it")
+        raise Unsuitable(
+            "the code loads its own models, so the job has none to copy; remove it", field="spec.model.output"
+        )
 
 
 class SiloCode:

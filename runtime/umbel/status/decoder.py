@@ -13,7 +13,6 @@ from typing import Any
 
 from pydantic import TypeAdapter, ValidationError
 
-from umbel.common.contracts.error_lines import find_error_lines as find_error_lines
 from umbel.common.contracts.failure_codes import CODES, FailureCode
 from umbel.common.contracts.failure_report import bounded
 from umbel.errors import UmbelError
@@ -41,7 +40,7 @@ _OLD_REFUSALS = {
     refusals.CHANGES_REQUESTED: "silos have requested changes to the job",
 }
 STORED_MOUNTS = "mounts: "  # a key within the stored text of a finding
-NOT_ENOUGH = ": not enough "  # compat(0.11)
+_NOT_ENOUGH = ": not enough "  # compat(0.11)
 _EXACT_REASONS = {  # compat(0.11)
     "the silo takes a snapshot of its data": reasons.TAKING_SNAPSHOT,
     "the silo's administrator denied an earlier version, and has not lifted that denial": reasons.DENIED_EARLIER,
@@ -138,7 +137,7 @@ def find_lacking_resources(reason: str, message: str) -> tuple[str, ...]:  # com
     """Returns the resources of which a silo has too little for the client now, by the client's condition Ready."""
     if reason not in (reasons.UNSCHEDULABLE, reasons.WAITING_FOR_NODE, reasons.POD_NOT_ADMITTED):
         return ()
-    return tuple(filter(None, message.partition(NOT_ENOUGH)[2].split(", ")[:4]))
+    return tuple(filter(None, message.partition(_NOT_ENOUGH)[2].split(", ")[:4]))
 
 
 def lists_added_mounts(finding: str) -> bool:

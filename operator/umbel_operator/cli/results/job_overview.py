@@ -11,17 +11,16 @@ from umbel.rounds.reasons import PROGRAM_COMPLETE
 from umbel.runner import final_rows
 from umbel.runner.directory import RunDirectory
 from umbel.runner.reporting import find_warnings
+from umbel.status import job_reasons as reasons
 from umbel.status.decoder import split_reason
 from umbel.status.silos import NONE, SiloRow
 from umbel.status.warnings import RESULT_INCOMPLETE, CodedWarning, has_warning
 from umbel_operator.api import names
 from umbel_operator.api.job_results import MetricEntry
 from umbel_operator.api.job_status import FederatedJobStatus, SiloEntry
-from umbel_operator.api.stored_status import read_status
+from umbel_operator.api.stored_status import read_status, state_condition, state_of
 from umbel_operator.cli.results import job_screen
-from umbel_operator.hub import reasons
 from umbel_operator.hub.planning.deleted_job import find_output_error
-from umbel_operator.hub.reason_table import state_condition, state_of
 from umbel_operator.kube import Object
 
 UNFINISHED = "Unfinished"  # the state of a local run that is running or was stopped

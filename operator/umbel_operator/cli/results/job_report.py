@@ -22,12 +22,8 @@ from umbel.status import silos as silo_rows
 from umbel.status.silos import SiloRow
 from umbel.status.warnings import RESUMED
 from umbel_operator.api import names
-from umbel_operator.api.stored_status import read_status, training_warnings
+from umbel_operator.api.stored_status import read_status, state_condition, state_of, training_warnings
 from umbel_operator.cli.results.volumes import ModelVolume, origin_of, read_files
-from umbel_operator.hub.reason_table import (
-    state_condition,
-    state_of,
-)
 from umbel_operator.kube import CONFIG_MAP, Kube, Object
 
 HISTORY = "job/history.jsonl"  # below the root of the volume

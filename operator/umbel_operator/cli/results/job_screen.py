@@ -18,10 +18,13 @@ from umbel.manifest.checks.risks import CONDITION as SETTINGS_AT_RISK
 from umbel.report.gains import describe_gains
 from umbel.report.records import ONLY_LOSS
 from umbel.report.units import describe_times_left, in_rounds
+from umbel.status import job_reasons as reasons
 from umbel.status import reasons as silo_reasons
 from umbel.status import refusals
 from umbel.status import silos as silo_rows
 from umbel.status.categories import Category
+from umbel.status.job_reasons import look_up_failure, look_up_state, look_up_unready
+from umbel.status.job_rows import FOLLOW
 from umbel.status.reasons import ASK_FOR_LOG, LIFT_DENIAL, SUBMIT_CHANGES, WAIT, Cause
 from umbel.status.silos import SiloRow
 from umbel.status.warnings import MALFORMED_STATUS, SILO_PROBLEM, CodedWarning
@@ -30,17 +33,8 @@ from umbel_operator.api.job_results import HistoryEntry, MetricEntry
 from umbel_operator.api.job_status import DevicesStatus, FederatedJobStatus, SiloEntry
 from umbel_operator.api.parts import to_json
 from umbel_operator.api.refused_devices import describe_refused_devices
-from umbel_operator.api.stored_status import read_status, read_summary
+from umbel_operator.api.stored_status import read_status, read_summary, state_condition, state_of
 from umbel_operator.cli.status_age import WITHOUT_OPERATOR
-from umbel_operator.hub import reasons
-from umbel_operator.hub.reason_table import (
-    FOLLOW,
-    look_up_failure,
-    look_up_state,
-    look_up_unready,
-    state_condition,
-    state_of,
-)
 from umbel_operator.kube import Object
 
 SILOS_SHOWN = 10

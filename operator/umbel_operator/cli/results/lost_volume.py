@@ -1,12 +1,9 @@
 """Finds out whether the volume of an ended job was removed, so that no command advises fetching its results."""
 
+from umbel.status import job_reasons as reasons
 from umbel_operator.api import names
-from umbel_operator.api.stored_status import read_status
+from umbel_operator.api.stored_status import read_status, state_of
 from umbel_operator.cli.results import volumes
-from umbel_operator.hub import reasons
-from umbel_operator.hub.reason_table import (
-    state_of,
-)
 from umbel_operator.kube import ApiError, Kube, Object
 
 ADVICE = (

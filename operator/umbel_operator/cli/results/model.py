@@ -22,9 +22,10 @@ from umbel.manifest.fields.scalars import LABEL
 from umbel.report.energy.settings import Energy
 from umbel.report.energy.settings import read as read_energy
 from umbel.report.page import render
+from umbel.status import job_reasons as reasons
 from umbel_operator.api import names
 from umbel_operator.api.conditions import seconds
-from umbel_operator.api.stored_status import read_summary
+from umbel_operator.api.stored_status import read_summary, state_of
 from umbel_operator.cli.job_marks import find_caller, mark_as_fetched, mark_volume_as_fetched
 from umbel_operator.cli.json_output import JSON, print_json
 from umbel_operator.cli.options import CONTEXT, KUBECONFIG, with_hub
@@ -41,10 +42,6 @@ from umbel_operator.cli.results.pruning import (
     with_job_marks,
 )
 from umbel_operator.cli.table import show
-from umbel_operator.hub import reasons
-from umbel_operator.hub.reason_table import (
-    state_of,
-)
 from umbel_operator.kube import FEDERATED_JOB, PVC, ApiError, Kube, Object, volume_reader
 from umbel_operator.kube.volume_reader import POLL_SECONDS
 

@@ -7,13 +7,10 @@ from typing import NamedTuple
 from umbel.common.contracts import job_states
 from umbel_operator.api import names
 from umbel_operator.api.conditions import seconds
-from umbel_operator.api.stored_status import read_summary
+from umbel_operator.api.stored_status import read_summary, state_of
 from umbel_operator.cli.results.job_results import has_results
 from umbel_operator.cli.results.volumes import ModelVolume
 from umbel_operator.hub.planning.deleted_job import is_untrained
-from umbel_operator.hub.reason_table import (
-    state_of,
-)
 from umbel_operator.kube import Object
 
 

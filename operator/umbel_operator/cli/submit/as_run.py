@@ -9,23 +9,19 @@ from umbel.manifest.checks.programs import runs_program
 from umbel.report import records
 from umbel.rounds.reasons import PROGRAM_RUNNING
 from umbel.runner.progress import Presenter, Status
+from umbel.status import job_reasons as reasons
 from umbel.status import silos as silo_rows
+from umbel.status.job_reasons import look_up_state
+from umbel.status.job_rows import FOLLOW
 from umbel.status.server import COMMITTED, ServerStatus
 from umbel_operator.api.conditions import MESSAGE_CHARACTERS, seconds
 from umbel_operator.api.job_results import HistoryEntry
 from umbel_operator.api.parts import to_json
-from umbel_operator.api.stored_status import read_status, read_summary
+from umbel_operator.api.stored_status import read_status, read_summary, state_condition, state_of
 from umbel_operator.cli.overview import job_state
 from umbel_operator.cli.results import job_screen
 from umbel_operator.cli.results.job_overview import values_of
-from umbel_operator.hub import reasons
 from umbel_operator.hub.planning.participants import named
-from umbel_operator.hub.reason_table import (
-    FOLLOW,
-    look_up_state,
-    state_condition,
-    state_of,
-)
 from umbel_operator.kube import Object
 
 USUAL_START_SECONDS = 30.0

@@ -23,22 +23,18 @@ from umbel.rounds.reasons import PROGRAM_COMPLETE
 from umbel.runner.directory import RunDirectory
 from umbel.runner.local import RunOutputs
 from umbel.runner.reporting import write_report
+from umbel.status import job_reasons as reasons
 from umbel.status import silos as silo_rows
+from umbel.status.job_reasons import look_up_failure
 from umbel.status.warnings import CodedWarning
 from umbel.submitting import HubPlace
 from umbel_operator.api import names
 from umbel_operator.api.conditions import MESSAGE_CHARACTERS
-from umbel_operator.api.stored_status import read_status
+from umbel_operator.api.stored_status import read_status, state_condition, state_of
 from umbel_operator.cli.results import job_report, job_results, job_screen, volumes
 from umbel_operator.cli.results.model import RELEASE_SECONDS, readable
-from umbel_operator.hub import reasons
 from umbel_operator.hub.planning.deleted_job import find_output_error
 from umbel_operator.hub.planning.job_stage import defaults_of
-from umbel_operator.hub.reason_table import (
-    look_up_failure,
-    state_condition,
-    state_of,
-)
 from umbel_operator.kube import CONFIG_MAP, Kube, Object, volume_reader
 
 WARNINGS_ARE_GONE = "the job was deleted before its results were fetched, so its warnings are unknown"

@@ -13,6 +13,8 @@ from umbel.runner.directory import RunDirectory, fresh_path
 from umbel.runner.local import RunOutputs
 from umbel.runner.progress import Presenter
 from umbel.runner.supervisor import RunResult
+from umbel.status import job_reasons as reasons
+from umbel.status.job_reasons import look_up_state
 from umbel.submitting import SubmittedJob
 from umbel_operator.api import names
 from umbel_operator.cli.job_marks import record_fetch
@@ -26,10 +28,6 @@ from umbel_operator.cli.submit.early_reader import EarlyReader
 from umbel_operator.cli.submit.hub_run import download_results, dump_manifest, tie_to_job
 from umbel_operator.cli.submit.progress import JobProgress
 from umbel_operator.cli.submit.submission import follow_to_results
-from umbel_operator.hub import reasons
-from umbel_operator.hub.reason_table import (
-    look_up_state,
-)
 from umbel_operator.kube import FEDERATED_JOB, ApiError, Kube, Object
 from umbel_operator.kube.kubeconfig import AccessError
 

@@ -10,13 +10,15 @@ from umbel.common.contracts.failure_report import bounded
 from umbel.common.contracts.job_states import ENDED
 from umbel.errors import CliError
 from umbel.report.units import quoted, short
+from umbel.status import job_reasons as reasons
+from umbel.status.job_reasons import look_up_state
 from umbel.status.reasons import NO_SUCH_SILO, UNKNOWN_DATASET
 from umbel.status.silos import UNKNOWN, SiloRow, mistakes
 from umbel.submitting import find_run
 from umbel_operator.api import names
 from umbel_operator.api.conditions import seconds
 from umbel_operator.api.silo_status import read_silo_status
-from umbel_operator.api.stored_status import read_status, read_summary
+from umbel_operator.api.stored_status import read_status, read_summary, state_of
 from umbel_operator.cli.job_marks import find_caller, submitter_of
 from umbel_operator.cli.overview import job_state
 from umbel_operator.cli.prune_options import has_terminal
@@ -26,12 +28,7 @@ from umbel_operator.cli.results.model import RELEASE_SECONDS
 from umbel_operator.cli.submit import creating
 from umbel_operator.cli.submit.blocking import BlockingHub
 from umbel_operator.cli.submit.hub_run import find_volume
-from umbel_operator.hub import reasons
 from umbel_operator.hub.planning.deleted_job import keeps_volume
-from umbel_operator.hub.reason_table import (
-    look_up_state,
-    state_of,
-)
 from umbel_operator.kube import FEDERATED_JOB, PVC, SILO, ApiError, Kube, Object
 
 HANDOVER_POLL_SECONDS = 0.25

@@ -15,6 +15,7 @@ from umbel.runner.local import RunOutputs
 from umbel.runner.progress import Presenter, Status
 from umbel.runner.supervisor import RunResult
 from umbel.status.decoder import split_reason
+from umbel.status.job_reasons import look_up_failure
 from umbel.status.server import ServerStatus
 from umbel.submitting import HubPlace, JobGone, find_run
 from umbel_operator.api import names
@@ -24,7 +25,6 @@ from umbel_operator.cli.results import job_screen, lost_volume, volumes
 from umbel_operator.cli.submit.as_run import JobAsRun, to_status
 from umbel_operator.cli.submit.early_reader import EarlyReader
 from umbel_operator.cli.submit.hub_run import download_results, download_retained
-from umbel_operator.hub.reason_table import look_up_failure
 from umbel_operator.kube import FEDERATED_JOB, Kube, Object
 
 

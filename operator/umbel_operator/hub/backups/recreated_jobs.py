@@ -7,9 +7,9 @@ gives the job the backup's status. The FederatedJob itself stays, because Argo C
 from umbel.job import FederatedJob, JobError, parse
 from umbel.manifest.changes import mutable_while_running
 from umbel.manifest.migration import migrate
+from umbel.status import job_reasons as reasons
 from umbel_operator.api import names
 from umbel_operator.api.stored_status import read_summary
-from umbel_operator.hub import reasons
 from umbel_operator.hub.planning.job_stage import defaults_of
 from umbel_operator.kube import (
     CONFIG_MAP,

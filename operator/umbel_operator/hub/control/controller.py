@@ -11,10 +11,10 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from umbel.rounds.reasons import WAITING_FOR_MEMBER_LIST
+from umbel.status import job_reasons as reasons
 from umbel_operator.api import names
 from umbel_operator.api.scheduling import is_unschedulable
 from umbel_operator.api.stored_status import read_status, read_summary
-from umbel_operator.hub import reasons
 from umbel_operator.hub.admin import Malformed, NotListening, Unreachable
 from umbel_operator.hub.ca.client_certificates import ClientCertificates
 from umbel_operator.hub.ca.public_name import public_names

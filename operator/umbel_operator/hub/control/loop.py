@@ -14,8 +14,8 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from umbel.common.backoff import Backoff
+from umbel.status import job_reasons as reasons
 from umbel_operator.api.stored_status import read_summary
-from umbel_operator.hub import reasons
 from umbel_operator.hub.admin import Unreachable
 from umbel_operator.hub.cache.staleness import ClientName, Stale
 from umbel_operator.hub.control.context import HubContext

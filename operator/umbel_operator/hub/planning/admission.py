@@ -14,12 +14,12 @@ from umbel.job import FederatedJob
 from umbel.job import Silo as Participant
 from umbel.manifest.attendance import awaits_every_silo
 from umbel.rounds.reasons import PREPARING
+from umbel.status import job_reasons as reasons
 from umbel.status import reasons as silo_reasons
 from umbel.status.categories import Category
 from umbel_operator.api import evictions, names
 from umbel_operator.api.conditions import Condition, seconds, timestamp
 from umbel_operator.api.stored_status import read_summary
-from umbel_operator.hub import reasons
 from umbel_operator.hub.job_queue import ANYTHING, CLIENT_SLOT, Request, Turn
 from umbel_operator.hub.observed import Object, Observed, SiloState
 from umbel_operator.hub.planning import earlier_job, server_pod

@@ -1,10 +1,10 @@
 """Decides whether a deleted job keeps its model volume, and which annotations it leaves there. Pure."""
 
 from umbel.common.contracts.releases import is_newer
+from umbel.status import job_reasons as reasons
 from umbel_operator.api import names
 from umbel_operator.api.conditions import timestamp
 from umbel_operator.api.stored_status import read_status, read_summary
-from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import Object
 from umbel_operator.hub.planning.job_stage import defaults_of
 

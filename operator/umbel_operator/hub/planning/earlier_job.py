@@ -9,10 +9,10 @@ from collections.abc import Iterable, Iterator
 
 from umbel.job import Fault, FederatedJob, JobError, parse
 from umbel.manifest.changes import changed_since, state_settings
+from umbel.status import job_reasons as reasons
 from umbel_operator.api import names
 from umbel_operator.api.job_status import ContinuesStatus
 from umbel_operator.api.stored_status import read_summary
-from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import Object, Observed, RetainedVolume
 from umbel_operator.hub.planning.deleted_job import keeps_volume
 from umbel_operator.hub.planning.job_stage import recorded_outcome

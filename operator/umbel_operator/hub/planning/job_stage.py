@@ -17,20 +17,20 @@ from umbel.rounds.reasons import (
     WAITING_FOR_MEMBERS,
     WAITING_FOR_QUEUED_SILOS,
 )
+from umbel.status import job_reasons as reasons
 from umbel.status import reasons as silo_reasons
 from umbel.status import refusals
 from umbel.status.decoder import find_failure_code, split_reason
+from umbel.status.job_reasons import look_up_failure
 from umbel.status.reasons import ASK_SILO, SUBMIT_CHANGES
 from umbel_operator.api import names
 from umbel_operator.api.conditions import Condition, seconds
 from umbel_operator.api.job_status import DevicesStatus, StatusSummary
 from umbel_operator.api.stored_status import read_summary
-from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import Object, Observed, ReportedStatus, ServerAnswer
 from umbel_operator.hub.planning.needed_silos import denials
 from umbel_operator.hub.planning.participants import SiloStatus, named
 from umbel_operator.hub.planning.server_pod import NODE_LOST_SECONDS, PodState
-from umbel_operator.hub.reason_table import look_up_failure
 
 LINGER_SECONDS = 90.0  # a server waits at least 60 s for its silos to ask for the outcome
 ANSWER_SECONDS = 30.0  # after that it is kept for slow downloads, unless it does not answer for this long

@@ -10,10 +10,10 @@ from collections.abc import Sequence
 from typing import Any
 
 from umbel.job import FederatedJob, JobError, parse, resolve
+from umbel.status import job_reasons as reasons
 from umbel_operator.api import names
 from umbel_operator.api.conditions import Condition
 from umbel_operator.api.job_status import StatusSummary
-from umbel_operator.hub import reasons
 from umbel_operator.hub.manifests.common import resolved_manifest
 from umbel_operator.hub.observed import Object, Observed
 from umbel_operator.hub.planning.job_stage import recorded_outcome

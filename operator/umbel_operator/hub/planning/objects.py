@@ -9,13 +9,13 @@ from umbel.manifest.fields.scalars import tidy
 from umbel.manifest.migration import has_rules_of
 from umbel.privacy.terms import JobTerms, needs_terms
 from umbel.rounds.reasons import WAITING_FOR_LEDGERS
+from umbel.status import job_reasons as reasons
 from umbel.status import reasons as silo_reasons
 from umbel_operator.api import names
 from umbel_operator.api.conditions import seconds, timestamp
 from umbel_operator.api.digest import same, stamped
 from umbel_operator.api.parts import to_json
 from umbel_operator.api.placement import with_pin
-from umbel_operator.hub import reasons
 from umbel_operator.hub.manifests import client, pod, server
 from umbel_operator.hub.manifests.common import resolved_manifest
 from umbel_operator.hub.observed import Key, Object, key

@@ -6,10 +6,10 @@ one reconcile. While nothing changes, the parts of a job that no watch reports a
 
 from typing import NamedTuple
 
+from umbel.status import job_reasons as reasons
 from umbel_operator.api import placement
 from umbel_operator.api.job_status import StatusSummary
 from umbel_operator.api.stored_status import read_summary
-from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import Object
 from umbel_operator.hub.planning import server_pod
 

@@ -6,11 +6,11 @@ which also outlasts a restart of the operator.
 
 from dataclasses import replace
 
+from umbel.status import job_reasons as reasons
 from umbel.status import reasons as causes
 from umbel_operator.api.evictions import WAITS, find_eviction
 from umbel_operator.api.scheduling import is_unschedulable
 from umbel_operator.api.stored_status import read_summary
-from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import Object, Observed
 from umbel_operator.hub.planning.server_pod import PodState, runs
 

@@ -1,14 +1,15 @@
 """Reads from the status of the server's pod what the server is doing. Pure."""
 
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from umbel.common.contracts import exit_codes
+from umbel.common.contracts import error_lines, exit_codes
 from umbel.status import decoder
+from umbel.status import job_reasons as reasons
 from umbel_operator.api import image_faults
 from umbel_operator.api.conditions import PULL_ERRORS, find, seconds
 from umbel_operator.api.stored_status import read_summary
-from umbel_operator.hub import reasons
 from umbel_operator.hub.manifests.common import SERVER
 from umbel_operator.hub.observed import Object
 from umbel_operator.hub.planning.versions import image_too_old
@@ -123,7 +124,7 @@ def pod_state(
     fault = _fault(container, ends, config_failures)
     # An image that is too old will not get better, so its first exit counts as if all tries were used up.
     first_fault = _fault(container, ends, TRIES) or ""
-    mismatch = image_too_old(first_fault)
+    mismatch = first_fault and image_too_old(_find_unknown_fields(ends[0].get("message") or ""))
     if mismatch:
         return PodState(reasons.VERSION_MISMATCH, mismatch)
     last_line = first_fault.rpartition("\n")[2]
@@ -201,8 +202,22 @@ def _fault(container: Object, ends: list[Object], config_failures: int) -> str |
     runs = "running" in (container.get("state") or {})
     if runs or config_failures < TRIES or last.get("exitCode") != exit_codes.MISCONFIGURED:
         return None
-    lines = decoder.find_error_lines(last.get("message") or "")
+    lines = error_lines.find_error_lines(last.get("message") or "")
     return "\n".join(lines) or "the server ended with status 2; its log says why"
+
+
+def _find_unknown_fields(log: str) -> list[str]:
+    fields = error_lines.find_values(log).get("unknownFields")
+    if isinstance(fields, list):
+        return list(map(str, fields))
+    return decoder.find_unknown_fields("\n".join(error_lines.find_error_lines(log)))  # compat(0.11)
+
+
+def _find_advised_memory(log: str) -> str:
+    """Reads that field of the server's event ``may_not_fit``."""
+    if logged := re.search(r'"advised_memory": ?"([0-9]{1,9}Gi|)"', log):
+        return logged[1]
+    return decoder.find_advised_memory(log)  # compat(0.11)
 
 
 def _reason(status: Object, container: Object, ends: list[Object]) -> tuple[str, str]:
@@ -218,7 +233,7 @@ def _reason(status: Object, container: Object, ends: list[Object]) -> tuple[str,
         last = ends[0]
         if last.get("reason") == "OOMKilled":
             remedy = "raise spec.server.resources.limits.memory, and the job resumes from its last round"
-            advised = decoder.find_advised_memory(last.get("message") or "")
+            advised = _find_advised_memory(last.get("message") or "")
             needed = f", and needs {advised}" if advised else ""
             return "OOMKilled", f"the server used more memory than its limit{needed}; {remedy}"
         if last.get("exitCode") == exit_codes.UNUSABLE_DISK:

@@ -4,10 +4,9 @@ from umbel.common.contracts.releases import OLDEST_SUPPORTED, is_newer, is_too_o
 from umbel.manifest.changes import DEFAULTS
 from umbel.manifest.checks.programs import runs_program
 from umbel.manifest.fields.job import DEFAULTS_RELEASE
-from umbel.status.decoder import find_unknown_fields
+from umbel.status import job_reasons as reasons
 from umbel_operator.api.conditions import Condition
 from umbel_operator.api.stored_status import read_summary
-from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import Object, ServerAnswer
 
 
@@ -59,22 +58,22 @@ def _advise_on_old_server(spec: Object) -> str:
     return "the job keeps its rounds, so rebuild the image, and continue in a new job with spec.continueFrom"
 
 
-def operator_too_old(faults: str) -> str:
-    """Returns a message if the operator's faults of a manifest name unknown fields, else "". The API server removes
+def operator_too_old(unknown_fields: list[str]) -> str:
+    """Returns a message if the operator does not know fields of a manifest, else "". The API server removes
     fields that its definitions do not have, so these cannot be typos."""
-    fields = _list_unknown_fields(faults)
+    fields = _list_unknown_fields(unknown_fields)
     remedy = "run the operator's image of the chart's version"
     return fields and f"the operator is older than the CustomResourceDefinitions and does not know {fields}; {remedy}"
 
 
-def image_too_old(faults: str) -> str:
-    """Like `operator_too_old`, for the faults of a server, whose manifest the operator has checked."""
-    fields = _list_unknown_fields(faults)
+def image_too_old(unknown_fields: list[str]) -> str:
+    """Like `operator_too_old`, for a server, whose manifest the operator has checked."""
+    fields = _list_unknown_fields(unknown_fields)
     remedy = "build the image on the hub's version of Umbel, and apply a new job"
-    if DEFAULTS in find_unknown_fields(faults):  # how a server of an earlier release refuses every new job
+    if DEFAULTS in unknown_fields:  # how a server of an earlier release refuses every new job
         return f"Umbel in spec.app.image is older than {DEFAULTS_RELEASE}, which a new job needs; {remedy}"
     return fields and f"Umbel in spec.app.image is older than the hub and does not know {fields}; {remedy}"
 
 
-def _list_unknown_fields(faults: str) -> str:
-    return ", ".join(path for path in find_unknown_fields(faults) if path.startswith("spec."))
+def _list_unknown_fields(unknown_fields: list[str]) -> str:
+    return ", ".join(path for path in unknown_fields if path.startswith("spec."))

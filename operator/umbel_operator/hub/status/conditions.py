@@ -5,10 +5,10 @@ from dataclasses import replace
 
 from umbel.manifest.checks.risks import CONDITION as SETTINGS_AT_RISK
 from umbel.manifest.checks.risks import risks
+from umbel.status import job_reasons as reasons
 from umbel_operator.api import names
 from umbel_operator.api.conditions import Condition
 from umbel_operator.api.job_status import SiloEntry
-from umbel_operator.hub import reasons
 from umbel_operator.hub.planning import late_edits
 from umbel_operator.hub.planning.job_stage import SILENT_CAUSES, JobStage, foreign_objects
 from umbel_operator.hub.planning.objects import is_terminating

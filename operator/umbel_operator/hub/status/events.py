@@ -3,13 +3,13 @@
 from collections.abc import Iterator
 
 from umbel.manifest.checks.risks import CONDITION as SETTINGS_AT_RISK
+from umbel.status import job_reasons as reasons
+from umbel.status.job_reasons import look_up_unready
 from umbel_operator.api import evictions
 from umbel_operator.api.conditions import Condition
 from umbel_operator.api.job_status import FederatedJobStatus
-from umbel_operator.hub import reasons
 from umbel_operator.hub.planning.participants import NAMED, named
 from umbel_operator.hub.planning.plan import RecordEvent
-from umbel_operator.hub.reason_table import look_up_unready
 
 ANNOUNCED = (reasons.COMPLETE, reasons.SUSPENDED, reasons.SERVER_READY, reasons.SILOS_READY, reasons.FINAL_MODEL_MISSED)
 WARNINGS = (reasons.FAILED, SETTINGS_AT_RISK, reasons.SILOS_FAILING, reasons.SILOS_MISSING)

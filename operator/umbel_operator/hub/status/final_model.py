@@ -3,11 +3,11 @@
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
+from umbel.status import job_reasons as reasons
 from umbel.status import reasons as silo_reasons
 from umbel.status import silos as silo_rows
 from umbel_operator.api.conditions import Condition
 from umbel_operator.api.job_status import SiloEntry
-from umbel_operator.hub import reasons
 from umbel_operator.hub.planning.participants import SiloStatus, named
 from umbel_operator.hub.planning.view import JobView
 

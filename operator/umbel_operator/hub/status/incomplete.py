@@ -2,9 +2,9 @@
 
 from dataclasses import replace
 
+from umbel.status import job_reasons as reasons
 from umbel_operator.api.conditions import Condition, timestamp
 from umbel_operator.api.job_status import FederatedJobStatus
-from umbel_operator.hub import reasons
 from umbel_operator.hub.planning.job_stage import APPLY_AGAIN
 from umbel_operator.hub.status.writes import without_types
 

@@ -2,10 +2,10 @@
 
 from dataclasses import replace
 
+from umbel.status import job_reasons as reasons
 from umbel_operator.api.client_status import read_client_status
 from umbel_operator.api.conditions import shortened, timestamp
 from umbel_operator.api.job_status import DevicesStatus, FederatedJobStatus, PrivacyStatus
-from umbel_operator.hub import reasons
 from umbel_operator.hub.planning.job_stage import devices_of
 from umbel_operator.hub.planning.server_pod import PodState
 from umbel_operator.hub.planning.silence import last_answering_process

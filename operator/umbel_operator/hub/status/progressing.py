@@ -16,12 +16,12 @@ from umbel.rounds.reasons import (
     WAITING_FOR_LEDGERS,
     WAITING_FOR_MEMBER_LIST,
 )
+from umbel.status import job_reasons as reasons
 from umbel.status import reasons as silo_reasons
 from umbel.status import refusals
 from umbel.status.categories import Category
 from umbel.status.silos import CONNECTED, DISCONNECTED, PAUSED
 from umbel_operator.api.conditions import Condition, Status
-from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import ReportedStatus
 from umbel_operator.hub.planning.job_stage import is_training, waits_for_queued_silos
 from umbel_operator.hub.planning.needed_silos import counting, needed

@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 
 from umbel.job import FederatedJob
+from umbel.status import job_reasons as reasons
 from umbel.status.server import ReleasedRound
 from umbel_operator.api import names
 from umbel_operator.api.conditions import timestamp
@@ -20,7 +21,6 @@ from umbel_operator.api.job_results import (
 )
 from umbel_operator.api.job_status import FederatedJobStatus
 from umbel_operator.api.parts import read_part
-from umbel_operator.hub import reasons
 from umbel_operator.hub.manifests.common import JobIdentity
 from umbel_operator.hub.observed import ReportedStatus
 from umbel_operator.hub.planning.job_stage import JobStage

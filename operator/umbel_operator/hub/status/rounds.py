@@ -2,9 +2,9 @@
 
 from dataclasses import replace
 
+from umbel.status import job_reasons as reasons
 from umbel_operator.api.conditions import seconds, timestamp
 from umbel_operator.api.job_status import NO_ROUND, Round
-from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import ReportedStatus
 from umbel_operator.hub.planning.job_stage import is_training, waits_for_queued_silos
 from umbel_operator.hub.planning.view import JobView

@@ -6,10 +6,10 @@ Agents report many reasons, and newer agents may add more. The causes say who ha
 from collections import Counter
 from collections.abc import Collection, Iterable
 
+from umbel.status import job_reasons as reasons
 from umbel.status.categories import Category
 from umbel.status.silos import CONNECTED, NONE
 from umbel_operator.api.job_status import NO_SILOS, DevicesStatus, SiloEntry, SilosStatus
-from umbel_operator.hub import reasons
 from umbel_operator.hub.planning.participants import SiloStatus
 from umbel_operator.hub.planning.queued_silos import queued_or_requeuing
 from umbel_operator.hub.planning.view import JobView

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from umbel.common.contracts import failure_report
+from umbel.status import job_reasons as reasons
 from umbel.status import reasons as silo_reasons
 from umbel.status import silos as silo_rows
 from umbel.status.categories import Category
@@ -16,7 +17,6 @@ from umbel_operator.api.conditions import Condition
 from umbel_operator.api.evictions import OWN_USE
 from umbel_operator.api.job_status import SiloEntry
 from umbel_operator.api.refused_devices import describe_refused_devices
-from umbel_operator.hub import reasons
 from umbel_operator.hub.planning.participants import SiloStatus
 from umbel_operator.hub.planning.queued_silos import queued_or_requeuing
 from umbel_operator.hub.planning.view import JobView

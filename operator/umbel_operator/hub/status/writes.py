@@ -6,9 +6,9 @@ Every status passes through here, so that all have the fields that must never be
 from collections.abc import Iterable
 from dataclasses import replace
 
+from umbel.status import job_reasons as reasons
 from umbel_operator.api.conditions import Condition
 from umbel_operator.api.job_status import FederatedJobStatus
-from umbel_operator.hub import reasons
 from umbel_operator.hub.planning.job_stage import defaults_in, recorded_outcome
 from umbel_operator.hub.planning.participants import named
 from umbel_operator.hub.planning.plan import Action, RecordEvent, SetStatus

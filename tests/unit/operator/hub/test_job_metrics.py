@@ -7,9 +7,9 @@ import pytest
 
 from umbel.rounds import reasons as rounds
 from umbel.server.telemetry.metric_names import LABELS
+from umbel.status import job_reasons as reasons
 from umbel.status.categories import Category
 from umbel_operator.api.stored_status import read_status
-from umbel_operator.hub import reasons
 from umbel_operator.hub.job_metrics import (
     JobFigures,
     abandoned_in_a_row,

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
+from umbel.status import job_reasons as reasons
 from umbel_operator.api import names
-from umbel_operator.hub import reasons
 from umbel_operator.hub.cache.staleness import Stale
 from umbel_operator.hub.cache.trim import trimmed
 from umbel_operator.hub.control import controller, loop

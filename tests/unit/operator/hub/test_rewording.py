@@ -1,5 +1,6 @@
 """What the hub decides from a report does not depend on the words of its messages, also behind the cache."""
 
+import json
 from typing import Any
 
 import pytest
@@ -59,3 +60,12 @@ def test_a_manifests_error_lists_its_unknown_fields() -> None:
     with pytest.raises(JobError) as raised:
         parse(federated_job(rounds={"total": -1, "tempo": "later"}))
     assert raised.value.unknown_fields == ["spec.rounds.tempo"]
+
+
+@pytest.mark.parametrize("message", ["spec.a: no such thing", "spec.b: unknown field"])
+@pytest.mark.parametrize(("unknown", "reason"), [(["spec.a"], "VersionMismatch"), ([], "CrashLoopBackOff")])
+def test_only_unknown_fields_make_an_image_too_old(message: str, unknown: list[str], reason: str) -> None:
+    world = started()
+    world.ends(2, f"umbel-values: {json.dumps({'unknownFields': unknown})}\numbel: {message}")
+    world.settle()
+    assert world.said("ServerReady") == ("False", reason)

@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from umbel.server.telemetry.logs import Log
 from umbel.sizing.advice import MEMORY_SETTING
 from umbel.sizing.need import Need
 from umbel_operator.hub.planning.server_pod import TRIES, ConfigFailures, count_config_failures, pod_state, runs
@@ -131,3 +132,8 @@ def test_whether_it_runs() -> None:
 def test_a_server_that_ran_out_of_memory_passes_on_its_advice() -> None:
     warning = Need(least=3 << 30, peak=5 << 30).shortfall(MEMORY_SETTING, 4 << 30)
     assert "more memory than its limit, and needs 7Gi;" in pod_state(pod(ended(137, "OOMKilled", warning))).message
+
+
+def test_the_advised_memory_is_a_field_of_the_log(capsys: pytest.CaptureFixture[str]) -> None:
+    Log()("may_not_fit", message="in any words", advised_memory="7Gi")
+    assert "and needs 7Gi;" in pod_state(pod(ended(137, "OOMKilled", capsys.readouterr().err))).message

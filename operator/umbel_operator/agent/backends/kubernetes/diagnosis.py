@@ -13,13 +13,20 @@ from typing import Any
 from umbel.common.contracts import exit_codes
 from umbel.common.contracts.failure_report import DATA, MEMORY
 from umbel.status import reasons
-from umbel.status.decoder import NOT_ENOUGH
 from umbel_operator.agent.backends.kubernetes import path_check, pod_start
 from umbel_operator.agent.confinement.in_pod import probe_end, probe_status, probe_waiting
 from umbel_operator.agent.decisions.lifecycle import final_of, rounds_so_far, says_paused, settings_to_raise
 from umbel_operator.agent.decisions.pulling import while_pulling
 from umbel_operator.agent.values.federatedclient import JOB_UID
-from umbel_operator.agent.values.managed_client import Diagnosis, failed, gave_up, not_ready, ready, without_gpu
+from umbel_operator.agent.values.managed_client import (
+    Diagnosis,
+    failed,
+    gave_up,
+    not_placed,
+    not_ready,
+    ready,
+    without_gpu,
+)
 from umbel_operator.agent.values.queue_time import QueueWait
 from umbel_operator.api import image_faults
 from umbel_operator.api.conditions import find, seconds
@@ -64,17 +71,15 @@ def diagnose(
         if failure.get("status") == "True":
             missing = re.search(r"(service account) .* not found|no (PriorityClass) with", failure.get("message", ""))
             if missing:
-                return not_ready(
+                return not_placed(
                     reasons.POD_NOT_ADMITTED,
                     f"the {missing[1] or missing[2]} specified in the site file does not exist",
                 )
             quota = re.search(r"exceeded quota: \S+, requested: (\S+),", failure.get("message", ""))
             if quota:
                 lacking = re.findall(r"(?:requests\.|limits\.)?([A-Za-z0-9./-]{1,64})=", quota[1])
-                return not_ready(
-                    reasons.POD_NOT_ADMITTED, f"a quota in the silo's cluster is exhausted{_not_enough(lacking)}"
-                )
-            return not_ready(
+                return not_placed(reasons.POD_NOT_ADMITTED, "a quota in the silo's cluster is exhausted", lacking)
+            return not_placed(
                 reasons.POD_NOT_ADMITTED,
                 "the silo's cluster cannot create the pod: a quota, Pod Security or admission forbids it",
             )
@@ -276,9 +281,7 @@ def _pod_diagnosis(
         if unbound and re.search("volume|free storage", message, re.IGNORECASE):
             return not_ready(reasons.VOLUME_NOT_BOUND, f"not bound: {', '.join(unbound)}")
         lacking = re.findall(r"Insufficient ([A-Za-z0-9./-]{1,64}?)[,.;]?(?=\s|$)", message)
-        return not_ready(
-            reasons.UNSCHEDULABLE, f"the pod cannot be scheduled on any of the silo's nodes{_not_enough(lacking)}"
-        )
+        return not_placed(reasons.UNSCHEDULABLE, "the pod cannot be scheduled on any of the silo's nodes", lacking)
     pending = _pending(pending_seconds)
     if not pod_start.is_being_created(pod):
         return pending
@@ -287,11 +290,6 @@ def _pod_diagnosis(
     pulling = while_pulling(pending, pending_seconds, seconds_without_node=pending_seconds - seconds_on_node)
     diagnosis = pending if has_setup_fault else pulling
     return replace(diagnosis, again=min(diagnosis.again or math.inf, pod_start.RECHECK_SECONDS))
-
-
-def _not_enough(resources: list[str]) -> str:
-    """The hub reads these names, to find out whether the client waits for another job's."""
-    return NOT_ENOUGH + ", ".join(sorted(set(resources))[:4]) if resources else ""
 
 
 def _pending(pending_seconds: float) -> Diagnosis:

@@ -101,8 +101,10 @@ def _while_replaced(diagnosis: Diagnosis, cause: str) -> Diagnosis:
     if not cause or (cause == reasons.POD_REPLACED and diagnosis.ready.reason not in ON_ITS_WAY):
         return diagnosis
     if cause in WAITS and diagnosis.ready.reason == reasons.UNSCHEDULABLE:
-        return not_ready(reasons.WAITING_FOR_NODE, f"after an eviction, {diagnosis.ready.message}")
-    return replace(not_ready(cause, MESSAGES[cause], diagnosis.again), failure=_failure(cause))
+        waiting = not_ready(reasons.WAITING_FOR_NODE, f"after an eviction, {diagnosis.ready.message}")
+        return replace(waiting, lacking=diagnosis.lacking)
+    lacking = () if cause == reasons.WAITING_FOR_NODE else None
+    return replace(not_ready(cause, MESSAGES[cause], diagnosis.again), failure=_failure(cause), lacking=lacking)
 
 
 def _while_running_again(diagnosis: Diagnosis, evicted: Object, now: float) -> Diagnosis:

@@ -85,7 +85,7 @@ def test_an_eviction_is_a_wait_until_the_next_pod_runs(silo: Silo, evicted: Obje
     silo.now += 3600  # the pod is gone, and the agent has no memory of it
     assert silo.report() == silo.report(second()) == reason
     assert silo.report(unscheduled(second())) == "WaitingForNode"
-    assert silo.condition["message"].endswith(": not enough cpu")
+    assert silo.fc["status"]["lackingResources"] == ["cpu"]
     assert silo.report(second(RUNNING)) == "Running"
 
 
@@ -191,3 +191,10 @@ def test_a_pod_that_failed_long_ago_hides_no_disruption(silo: Silo) -> None:
     assert silo.report(rejected, silent()) == "NodeLost"
     assert silo.report(rejected, first()) == "Running"
     assert silo.report(rejected, disrupted(first(), "EvictionByEvictionAPI", NOW), second()) == "NodeDrained"
+
+
+def test_the_lacking_resources_are_reported_as_values_until_the_pod_runs(silo: Silo) -> None:
+    assert silo.report(unscheduled(second())) == "Unschedulable"
+    assert silo.fc["status"]["lackingResources"] == ["cpu"]
+    assert silo.report(second(RUNNING)) == "Running"
+    assert "lackingResources" not in silo.fc["status"]

@@ -1,3 +1,0 @@
-"""The hub's name for `umbel.status.job_reasons`."""
-
-from umbel.status.job_reasons import *  # noqa: F403
