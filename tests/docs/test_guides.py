@@ -26,7 +26,7 @@ def first(language: str, page: str) -> str:
 
 def test_the_first_client_is_the_released_one_for_pytorch() -> None:
     """tests/released/test_frameworks.py trains it."""
-    example = (ROOT / "tests/released/547be614/frameworks/torch.py").read_text("utf-8")
+    example = (ROOT / "tests/released/c16113df/frameworks/torch.py").read_text("utf-8")
     assert first("python", "train/writing-a-client.md") == example.partition("\n\n")[2]
 
 

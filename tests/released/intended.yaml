@@ -1,7 +1,7 @@
 # How today differs on purpose from each supported release. `lines` are patterns for what `hack/surface.py` prints as
 # gone, and with `--rights` and `--behavior`. Each has to match, and nothing else may be printed.
 #
-# A difference that somebody has to act on needs a gain for users as its reason, and a step in CHANGELOG.md.
+# A difference that somebody has to act on needs a gain for users as its reason, and a step in docs/upgrades.
 
 c16113df:  # 0.11.0
   gone: []

@@ -30,7 +30,7 @@ def test_manifests(file: Path) -> None:
 
 @files("manifests/*.yaml")
 def test_manifests_start_new_jobs(file: Path) -> None:
-    """Or they are told exactly the fields for which the changelog has an upgrade step."""
+    """Or they are told exactly the fields for which docs/upgrades has an upgrade step."""
     spec = yaml.safe_load(file.read_text())["spec"]
     steps = spec.get("analysis", {}).get("steps", ())
     strategy = spec.get("strategy", {})
@@ -54,7 +54,7 @@ def test_manifests_start_new_jobs(file: Path) -> None:
 def test_site_files(file: Path, tmp_path: Path) -> None:
     backend = cast(site.BackendName, file.stem.partition("-")[0])
     given = yaml.safe_load(file.read_text())
-    if given.get("policy", {}).get("privacy", {}).pop("allowOldEncoding", False):  # the changelog has the upgrade step
+    if given.get("policy", {}).get("privacy", {}).pop("allowOldEncoding", False):  # docs/upgrades has the upgrade step
         with pytest.raises(UmbelError, match="allowOldEncoding"):
             site.load(file, backend)
         file = tmp_path / file.name

@@ -13,7 +13,7 @@ from types import ModuleType
 from umbel.client.client_code import ClientCode
 from umbel.client.evaluation_client import EvaluationClient, defines
 from umbel.client.roles import JobCode
-from umbel.common.contracts.script_command import STAND_IN, ScriptCommand
+from umbel.common.contracts.script_command import ScriptCommand
 from umbel.common.imports import collect_all_at_exit
 from umbel.errors import FieldError
 from umbel.sdk import seeding
@@ -47,8 +47,6 @@ def load_code(reference: str, paths: Iterable[str] = ()) -> JobCode:
 
 def load(reference: str, paths: Iterable[str] = ()) -> Client:
     """Imports the client, as `load_object` does. Raises LoadError."""
-    if reference == STAND_IN:
-        raise LoadError("the job has spec.app.script, which this silo's agent does not support; update the agent")
     found = load_object(reference, paths)
     if isinstance(found, Client):
         if not defines(found, "fit") and defines(found, "evaluate"):

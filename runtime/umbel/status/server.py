@@ -187,7 +187,7 @@ class ServerStatus[Round](_Part):
     uid: str = ""
     epoch: Count = 0
     version: str = ""
-    editable: tuple[str, ...] = ()
+    editable: tuple[str, ...] = ()  # compat(0.11)
 
     round: Count = 0
     attempt: Count = 0

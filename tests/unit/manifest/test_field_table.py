@@ -59,7 +59,7 @@ def required_features(job: FederatedJob) -> set[str]:
     parts: Any = {"settings": Settings({}), "sessions": Sessions(), "traffic": Traffic(), "layouts": (LAYOUT, LAYOUT)}
     session = TrainingSession(SILOS[0], job=job, uid="uid", driver=driver, **parts)
     rule = scaling_rule.name_rule(JobTerms.of(job))
-    known = ALL_FEATURES - {protocol_features.NO_SCALING, protocol_features.SCALING_PREFIX}
+    known = ALL_FEATURES - {protocol_features.SCALING_PREFIX}
     return {feature for feature in known if session._check_hello(pb.Hello(features=[rule, *known - {feature}]))}
 
 

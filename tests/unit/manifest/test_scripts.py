@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from unit.manifest.manifests import dumped, refusal, resolved
 
-from umbel.client.loader import LoadError, load, load_code
+from umbel.client.loader import LoadError, load_code
 from umbel.common.contracts.script_command import ARGUMENT, ScriptCommand, as_it_runs
 from umbel.job import parse
 
@@ -25,11 +25,6 @@ def test_the_reference_has_the_script_its_arguments_and_its_sample() -> None:
 def test_any_arguments_reach_the_silo_as_they_are(args: list[str], sample: str) -> None:
     command = ScriptCommand("train.py", tuple(args), sample)
     assert ScriptCommand.of(command.reference) == command
-
-
-def test_what_an_earlier_agent_would_start_runs_nothing() -> None:
-    with pytest.raises(LoadError, match="this silo's agent does not support; update the agent"):
-        load(resolved(spec__app=APP).spec.app.client)
 
 
 def test_a_script_is_not_looked_for_in_pythons_own_library() -> None:

@@ -77,8 +77,6 @@ SECURE_AGGREGATION: Final = "secure-aggregation"
 CARRIES: Final = "masks-with-carries"
 # It is followed by the rule for scaling a masked update; see `umbel.secure_aggregation.scaling_rule`.
 SCALING_PREFIX: Final = "scaling:"
-# A client of 0.10 sends it in place of JOB_UID_ONLY, if it has the final model of a job.
-NO_SCALING: Final = "scaling:none"
 # In Hello, the client supports subgroups and masks in an evaluation job. In Welcome, this is an evaluation
 # job, whose server takes the squares of a mean's values.
 EVALUATION_JOB: Final = "evaluation-job"

@@ -12,7 +12,7 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from typing import Protocol
 
 from umbel.common.contracts.failure_report import Failure
-from umbel.common.contracts.protocol_features import BY_SILO, JOB_UID_ONLY, NO_SCALING
+from umbel.common.contracts.protocol_features import BY_SILO, JOB_UID_ONLY
 from umbel.job import FederatedJob
 from umbel.server import messages
 from umbel.server.handlers.member_check import Members
@@ -129,7 +129,7 @@ class MemberSession(ABC):
         if failure:
             self._gave_up(failure)
             return None
-        if JOB_UID_ONLY in first.hello.features or NO_SCALING in first.hello.features:
+        if JOB_UID_ONLY in first.hello.features:
             return pb.Welcome(job_uid=self._uid)
         reason = self._check_hello(first.hello)
         if reason:
