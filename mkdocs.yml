@@ -71,6 +71,8 @@ nav:
       - first-federation.md
       - troubleshooting.md
       - upgrading.md
+      - upgrades/0.12.md
+      - upgrades/0.11.md
       - changelog.md
   - Train:
       - train/scripts.md

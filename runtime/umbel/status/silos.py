@@ -64,7 +64,8 @@ FAILED = {
     MODEL: Cause(
         "the script's model in {} is not the job's initial model",
         "the script must create the same model from every dataset and from spec.app.sample, except for the "
-        "tensors in spec.model.localParameters; see the silo's log for the difference",
+        "tensors in spec.model.localParameters, and a silo's own copy of frozen weights must match the author's; "
+        "see the silo's log for the difference",
     ),
 }
 MISSED = {  # why a silo took no part, by its last state
