@@ -361,6 +361,7 @@ spec:
                   than that of Ready.
                 type: string
                 maxLength: 63
+                pattern: ^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$
               lackingResources:
                 description: The resources of which the silo has too little to start the client now.
                 type: array

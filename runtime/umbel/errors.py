@@ -31,18 +31,17 @@ class FieldError(UmbelError):
         field: A path such as ``spec.app.script``, or "".
     """
 
-    field = ""
+    manifest_field = ""  # users subclass `umbel.Unsupported`, so the name must not be one that they would choose
 
     def __init__(self, *args: object, field: str = "") -> None:
         super().__init__(*args)
-        self.field = field
+        self.manifest_field = field
 
     def __str__(self) -> str:
-        return f"{self.field}: {self.fault}" if self.field else self.fault
+        return f"{self.manifest_field}: {self.text_without_field}" if self.manifest_field else self.text_without_field
 
     @property
-    def fault(self) -> str:
-        """The text without the field."""
+    def text_without_field(self) -> str:
         return super().__str__()
 
 

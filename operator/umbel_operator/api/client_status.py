@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, replace
 from typing import Annotated, Any
 
 from umbel.common.contracts import failure_report
-from umbel_operator.api.conditions import Condition, HasConditions
+from umbel_operator.api.conditions import REASON, Condition, HasConditions
 from umbel_operator.api.parts import Doc, StatusPart, read_part
 
 PAUSE_CHARACTERS = 63
@@ -68,7 +68,17 @@ class ClientStatus(HasConditions):
     )
     pause: Annotated[str, Doc("The ID of the client's pause, until it runs again.", PAUSE_CHARACTERS)] = ""
     exact_reason: Annotated[
-        str, Doc("A reason that says more than that of Accepted, if that is False, or else than that of Ready.", 63)
+        str,
+        Doc(
+            "A reason that says more than that of Accepted, if that is False, or else than that of Ready.",
+            63,
+            pattern=REASON,
+        ),
+        Doc(
+            "A reason that says more than that of Accepted, if that is False, or else than that of Ready.",
+            63,
+            pattern=REASON,
+        ),
     ] = ""
     lacking_resources: Annotated[
         tuple[str, ...] | None,

@@ -9,7 +9,7 @@ from typing import Any
 import aiohttp
 
 from umbel.errors import UmbelError
-from umbel.status.decoder import MalformedStatus, decode_status
+from umbel.status.decoder import MalformedStatus, decode_status, find_end_warnings
 from umbel.wire.pki import server_name
 from umbel_operator.hub.observed import ReportedStatus, ServerInstructions
 
@@ -57,7 +57,10 @@ class Admin:
             status = decode_status(await self._call("GET", address, "/status?stay=true&wakes=true", job, namespace))
         except MalformedStatus as error:
             raise Malformed(str(error)) from None
-        return replace(status, version=status.version or UNREPORTED_VERSION)
+        if status.version:
+            return status
+        # Such a server is refused, unless it has already ended its job.
+        return replace(status, version=UNREPORTED_VERSION, end_warnings=find_end_warnings(status.message))
 
     async def send(self, address: str, job: str, namespace: str, instructions: ServerInstructions) -> None:
         spec = {

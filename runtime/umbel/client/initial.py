@@ -191,7 +191,7 @@ def check_job(
     try:
         maker.check_evaluation(fields.pop("evaluation_job", None))
     except Unsuitable as error:
-        raise JobRefused(error.fault, field=error.field) from None
+        raise JobRefused(error.text_without_field, field=error.manifest_field) from None
     if not training["rounds"]:
         return
     name = fields["strategy"]
@@ -210,7 +210,7 @@ def check_job(
         if made and evaluates_initial:
             maker.check_initial_evaluation()
     except Unsupported as error:
-        raise JobRefused(error.fault, field=error.field) from None
+        raise JobRefused(error.text_without_field, field=error.manifest_field) from None
 
 
 def _check_patterns(names: list[str], patterns: list[str]) -> None:

@@ -151,7 +151,7 @@ class SavedState:
             **({"script_rounds": self.script_rounds} if self.script_rounds else {}),
             **({"inherited": self.inherited} if self.inherited else {}),
             **({"ending": list(self.ending)} if self.ending else {}),
-            **({"end_warnings": list(self.end_warnings)} if self.end_warnings else {}),
+            **({"end_warnings": list(self.end_warnings)} if self.outcome or self.ending else {}),
             **({"joined": sorted(self.joined)} if self.joined else {}),
             **({"initial": asdict(self.initial)} if self.initial else {}),
             "partial_work": asdict(self.partial_work),

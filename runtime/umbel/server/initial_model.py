@@ -154,7 +154,7 @@ async def initial_model(
         except UnfitClient:
             raise
         except InitialModelError as error:
-            if error.field == "spec.model.localParameters":
+            if error.manifest_field == "spec.model.localParameters":
                 raise
             print(f"umbel: {without_app(file_model, job, str(error))}", file=sys.stderr)
             return replace(file_model, settings="")  # they are another job's

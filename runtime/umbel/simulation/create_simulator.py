@@ -141,7 +141,7 @@ def _check_job(maker: ModelMaker, plan: SimulationPlan, file: initial_model.Load
     try:
         initial.check_job(maker, training, spec.seed, spec.settings().common, spec.model.local_parameters, made=made)
     except initial.JobRefused as error:
-        raise ClientError(str(error) if error.field else f"spec.app.client: {error}") from error
+        raise ClientError(str(error) if error.manifest_field else f"spec.app.client: {error}") from error
     except (Exception, SystemExit) as error:
         raise ClientError(f"spec.app.client: {fault_of('initial', error)}") from error
 
@@ -269,7 +269,7 @@ def _call_initial(app: initial.MakesModel, plan: SimulationPlan, silo: str = "")
     try:
         return initial.make(app, spec.seed, dict(config), spec.model.local_parameters)
     except (initial.InitialError, Unsupported) as error:
-        raise ClientError(str(error) if error.field else f"spec.app.client: {error}") from error
+        raise ClientError(str(error) if error.manifest_field else f"spec.app.client: {error}") from error
     except (Exception, SystemExit) as error:
         raise ClientError(f"spec.app.client: {fault_of('initial', error)}") from error
 

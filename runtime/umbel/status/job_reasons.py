@@ -171,7 +171,7 @@ WRITE_REFUSED: Final = define_state(
 )
 VERSION_MISMATCH: Final = define_state(
     "VersionMismatch",
-    "The operator or the job's image is too old for the job. A new job needs an image of 0.11, and an "
+    "The operator or the job's image is too old for the job. A new job needs an image of 0.12, and an "
     "existing job one of a [supported release](../upgrading.md#how-releases-mix). The job waits, and the "
     "message says what to upgrade.",
     "ask the hub's administrator to upgrade the hub, or remove the unsupported field",

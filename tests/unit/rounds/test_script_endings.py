@@ -9,6 +9,7 @@ from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 from umbel.rounds.attempt import DONE
 from umbel.rounds.reasons import FAILED_AFTER_LOOP
+from umbel.rounds.saved_state import SavedState
 
 from .play import Play, job, last, make_full_update
 
@@ -79,3 +80,8 @@ def test_only_a_closing_round_that_was_asked_for_has_to_change_the_model(unasked
         play.tell(replace(make_full_update(silo, round=2), closing=ClosingUpdate(unasked=unasked)))
     play.tell(ev.Committed(2, 1, changed=False))
     assert play.engine.snapshot().get("closed_unchanged", False) != unasked
+
+
+def test_a_restart_takes_no_warning_from_the_words_of_the_message() -> None:
+    saved = SavedState(outcome="Complete", message="done; the closing round was left out, as none was needed")
+    assert SavedState.from_json(saved.to_json()).end_warnings == ()

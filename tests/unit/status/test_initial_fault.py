@@ -4,6 +4,7 @@ import copy
 
 import pytest
 
+import umbel
 from umbel.client.initial import InitialError
 from umbel.client.loader import LoadError, load
 from umbel.common.contracts.error_lines import find_values
@@ -56,7 +57,7 @@ def test_the_loader_gives_its_field_and_a_failed_import() -> None:
 
 def test_an_error_keeps_its_field_on_the_way_from_a_worker() -> None:
     error = copy.copy(Unsuitable("is wrong", field="spec.metrics"))  # by __reduce__, as pickle does
-    assert (error.field, str(error)) == ("spec.metrics", "spec.metrics: is wrong")
+    assert (error.manifest_field, str(error)) == ("spec.metrics", "spec.metrics: is wrong")
 
 
 @pytest.mark.parametrize("line", ["", "{", "[[1, 2]]", "7", '{"initialFault": {"field": 1}}'])
@@ -66,3 +67,12 @@ def test_malformed_values_are_ignored(line: str) -> None:
 
 def test_unknown_values_are_kept() -> None:
     assert find_values('umbel-values: {"later": 1}\numbel: fault') == {"later": 1}
+
+
+def test_a_users_subclass_of_unsupported_keeps_its_own_attributes() -> None:
+    class MissingColumn(umbel.Unsupported):
+        def __init__(self, field: str) -> None:
+            super().__init__(f"this silo lacks {field}")
+            self.field, self.fault = field, "missing"
+
+    assert str(MissingColumn("age")) == "this silo lacks age"

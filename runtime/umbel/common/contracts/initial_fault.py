@@ -32,7 +32,7 @@ class InitialFault(NamedTuple):
             or of_script.partition(" ")[0] in (ImportError.__name__, ModuleNotFoundError.__name__)
             or code is PRIVATE_NO_OPACUS
         )
-        return cls(error.field if isinstance(error, FieldError) else "", code.name if code else "", is_import)
+        return cls(error.manifest_field if isinstance(error, FieldError) else "", code.name if code else "", is_import)
 
     @classmethod
     def read(cls, output: str) -> InitialFault | None:

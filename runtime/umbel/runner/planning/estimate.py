@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from umbel.common.contracts.error_lines import find_container_error
 from umbel.common.contracts.failure_report import describe_end
 from umbel.common.contracts.initial_fault import InitialFault
 from umbel.common.contracts.script_length import SCRIPT_ROUNDS, expected_total
@@ -74,8 +75,9 @@ def write_initial(job: FederatedJob, folder: Path, variables: Mapping[str, str] 
             output, _ = child.communicate()
         if child.returncode != 0:
             printed = output.decode("utf-8", "replace")
-            output_lines = printed.strip().splitlines()
-            fault = output_lines[-1].removeprefix("umbel: ") if output_lines else f"exit code {child.returncode}"
+            # What the user's code has printed may be flushed after the error.
+            last_line = printed.strip().rpartition("\n")[2]
+            fault = find_container_error(printed) or last_line or f"exit code {child.returncode}"
             if child.returncode < 0:
                 fault = f"the process that ran `initial` {describe_end(child.returncode)}"
             has_field = child.returncode > 0 and (InitialFault.read(printed) or InitialFault()).field

@@ -77,6 +77,16 @@ async def test_a_server_that_reports_no_version_is_older_than_0_11(
         assert listener.heard == [("ask_to_stay",), ("announce_waking",)]
 
 
+@pytest.mark.parametrize(("reported", "codes"), [({}, ("ModelUnchanged",)), ({"version": "0.12.0"}, ())])
+async def test_only_a_server_without_a_version_has_its_warnings_in_its_message(
+    reported: dict[str, str], codes: tuple[str, ...], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ended = {"phase": "Complete", "message": "3 rounds are committed, but no silo has changed the model: check it"}
+    monkeypatch.setattr(Listener, "status", lambda _: ended | reported, raising=False)
+    async with server(tmp_path) as (admin, address, _):
+        assert (await admin.status(address, "digits", "default")).end_warnings == codes
+
+
 @pytest.mark.parametrize(
     ("reported", "key"), [({"phase": "Training", "history": [{}]}, "history.0.round"), ([], "JSON")]
 )
