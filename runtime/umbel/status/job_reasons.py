@@ -283,7 +283,8 @@ NOTHING_EVALUATED: Final = define_end(
 )
 TOO_MANY_ABANDONED: Final = define_end(
     "TooManyAbandoned",
-    "`maxConsecutiveAbandoned` rounds in a row [were abandoned](../troubleshooting.md#a-round-was-abandoned).",
+    "`maxConsecutiveAbandoned` rounds in a row [were abandoned](../troubleshooting.md#a-round-was-abandoned), "
+    "for a reason such as `QuorumLost` or `FailedAfterLoop`.",
 )
 DIVERGED: Final = define_end(
     "Diverged",

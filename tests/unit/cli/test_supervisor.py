@@ -19,6 +19,7 @@ from umbel.runner.identities import Identities
 from umbel.runner.processes import CommandLines
 from umbel.runner.progress import QuietPresenter
 from umbel.runner.supervisor import RunResult, Supervisor
+from umbel.status.decoder import decode_status
 
 # A server that is ready at once, on a port that does not answer /status. The test's own code follows.
 READY = """
@@ -117,6 +118,17 @@ async def test_the_result_has_the_stored_status_although_no_poll_has_seen_it(
     assert result.status is not None
     assert (result.outcome, result.reason, result.status.round) == (phase, reason, 10)
     assert result.status.model.best.round == 9
+
+
+async def test_a_slow_preflight_is_announced(run: RunDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
+    notes: list[str] = []
+    monkeypatch.setattr(QuietPresenter, "note", lambda _, text: notes.append(text))
+    monkeypatch.setattr(supervisor, "SLOW_START_SECONDS", 0)
+    watcher = Stage(run, monkeypatch, server="", client="").supervisor()
+    watcher._ready.set()
+    watcher._status = decode_status({"phase": "Gathering", "reason": "Preflight", "message": "1 of 3 are testing"})
+    await watcher._note_slow_start()
+    assert notes == ["round 1 waits for the preflight: 1 of 3 are testing"]
 
 
 async def test_an_earlier_servers_stored_status_is_ignored(run: RunDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
