@@ -74,11 +74,6 @@ class ClientStatus(HasConditions):
             63,
             pattern=REASON,
         ),
-        Doc(
-            "A reason that says more than that of Accepted, if that is False, or else than that of Ready.",
-            63,
-            pattern=REASON,
-        ),
     ] = ""
     lacking_resources: Annotated[
         tuple[str, ...] | None,

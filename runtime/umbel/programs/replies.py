@@ -31,7 +31,7 @@ class QuestionId(NamedTuple):
     number: int
 
 
-class Download(NamedTuple):
+class QuestionDownload(NamedTuple):
     """The unfinished download of a question's payload."""
 
     question_id: QuestionId
@@ -52,7 +52,7 @@ class Replies:
         self._question_id: QuestionId | None = None  # of `_subject` and `_answer`
         self._answer: asyncio.Future[Answer | Refusal] | None = None
         # A transport notes in a request or a header how far it has come, so the next try gets the same one.
-        self._download: Download | None = None
+        self._download: QuestionDownload | None = None
         self._header = pb.UpdateHeader()
 
     async def reply(self, link: Link, job: str, question: pb.Question) -> None:
@@ -105,7 +105,7 @@ class Replies:
         question_id = QuestionId(question.epoch, question.number)
         if self._download is None or self._download.question_id != question_id:
             request = pb.GetModelRequest(job_uid=job, model_version=question.number)
-            self._download = Download(question_id, request, np.empty(question.length, np.uint8))
+            self._download = QuestionDownload(question_id, request, np.empty(question.length, np.uint8))
         download = self._download
         await link.connection.get_model(download.request, download.payload)
         self._download = None

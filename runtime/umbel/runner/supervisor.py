@@ -336,8 +336,9 @@ class Supervisor:
                 "the server is still waiting for the job's code to create the initial model, or is still reading the "
                 f"model{see}"
             )
-        elif self._status is not None and self._status.reason == PREFLIGHT:
-            self._presenter.note(f"round 1 waits for the preflight: {self._status.message}")
+        while self._status is None or self._status.reason != PREFLIGHT:
+            await asyncio.sleep(SLOW_START_SECONDS)
+        self._presenter.note(f"round 1 waits for the preflight: {self._status.message}")
 
     def _end_without_enough_examples(self, status: Status) -> None:
         """End the job if all silos are connected and have too few examples for a round, since waiting does not help.

@@ -70,12 +70,11 @@ def write_initial(job: FederatedJob, folder: Path, variables: Mapping[str, str] 
         ]
         environment = {**os.environ, "OMP_NUM_THREADS": "1", **(variables or {})}
         with running_module(
-            "umbel.client.initial", arguments, environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
+            "umbel.client.initial", arguments, environment, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE
         ) as child:
-            output, _ = child.communicate()
+            _, output = child.communicate()
         if child.returncode != 0:
             printed = output.decode("utf-8", "replace")
-            # What the user's code has printed may be flushed after the error.
             last_line = printed.strip().rpartition("\n")[2]
             fault = find_container_error(printed) or last_line or f"exit code {child.returncode}"
             if child.returncode < 0:
