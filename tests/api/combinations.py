@@ -34,6 +34,7 @@ WRONG_RESULTS: list[dict[str, Any]] = [  # only a new job is refused for these
     {**COMPARED, "app": SCRIPT, "silos": silo_entries("abcde", "d")},
     {"privacy__differentialPrivacy": {**NOISE, "epsilon": 101, "accounting": "PLD"}},
     {"data": {"classes": ["ill", "well\x1b[2J"]}},
+    {"server": {"resources": {"limits": {"nvidia.com/gpu": "500m"}}}},
 ]
 
 COLUMNS = {

@@ -336,7 +336,7 @@ class Supervisor:
                 "the server is still waiting for the job's code to create the initial model, or is still reading the "
                 f"model{see}"
             )
-        while self._status is None or self._status.reason != PREFLIGHT:
+        while self._status is None or self._status.reason != PREFLIGHT:  # noqa: ASYNC110 - it is meant to be late
             await asyncio.sleep(SLOW_START_SECONDS)
         self._presenter.note(f"round 1 waits for the preflight: {self._status.message}")
 

@@ -50,11 +50,11 @@ def test_every_check_has_a_manifest_that_it_refuses(monkeypatch: pytest.MonkeyPa
     reached: set[tuple[str, int]] = set()
     create = Fault.__init__
 
-    def recording(*arguments: Any) -> None:
+    def recording(*arguments: Any, **keywords: Any) -> None:
         frame = inspect.currentframe()
         while frame := frame and frame.f_back:
             reached.add((frame.f_code.co_filename, frame.f_lineno))
-        create(*arguments)
+        create(*arguments, **keywords)
 
     monkeypatch.setattr(Fault, "__init__", recording)
     refused()
