@@ -4,7 +4,7 @@
     python benchmarks/first_round.py OTHER [--repeat N]
 
 OTHER is a checkout of that release. Each demo gets copies of its own training job, whose image its node already has.
-The demos take turns, and the figures are medians. A time ends when the job's status shows a round.
+The demos take turns, and the figures are medians. A time ends when the status has the result of round 1.
 """
 
 import argparse
@@ -16,7 +16,7 @@ from pathlib import Path
 
 from against_release import ROOT
 
-PATIENCE_SECONDS = 300
+PATIENCE_SECONDS = 90
 
 
 def kubectl(checkout: Path, *arguments: str, text: str = "") -> str:
@@ -33,7 +33,7 @@ def measure(checkout: Path, name: str) -> float:
     began = time.monotonic()
     kubectl(checkout, "create", "--filename=-", text=json.dumps(copy))
     try:
-        kubectl(checkout, *wait, "--for=jsonpath={.status.round.deadline}")
+        kubectl(checkout, *wait, "--for=jsonpath={.status.history[0].round}")
         seconds = time.monotonic() - began
         kubectl(checkout, *wait, "--for=condition=Complete")
     finally:
