@@ -65,6 +65,7 @@ def measure(api: Any, folder: Path, jobs: int, silos: int, rest: float) -> None:
         idle = operator.memory_info().rss / MIB
         with (folder / "audit.log").open() as log:
             calls = Calls(log)
+            time.sleep(QUIET_SECONDS)  # the operator's discovery and first lists belong to no job
             calls.take()
             cpu, began = seconds(operator), time.monotonic()
             for page in batches([job(number, names) for number in range(jobs)], 100):

@@ -28,7 +28,6 @@ def kubectl(checkout: Path, *arguments: str, text: str = "") -> str:
 def measure(checkout: Path, name: str) -> float:
     job = json.loads(kubectl(checkout, "get", "federatedjob/demo-training", "--output=json"))
     copy = {"apiVersion": job["apiVersion"], "kind": job["kind"], "metadata": {"name": name}, "spec": job["spec"]}
-    copy["spec"]["model"] = copy["spec"].get("model", {}) | {"retain": False}
     wait = ("wait", f"federatedjob/{name}", f"--timeout={PATIENCE_SECONDS}s")
     began = time.monotonic()
     kubectl(checkout, "create", "--filename=-", text=json.dumps(copy))
@@ -38,6 +37,7 @@ def measure(checkout: Path, name: str) -> float:
         kubectl(checkout, *wait, "--for=condition=Complete")
     finally:
         kubectl(checkout, "delete", f"federatedjob/{name}")
+        kubectl(checkout, "delete", "pvc", f"--selector=umbel.dev/job={name}")
     return seconds
 
 
