@@ -198,7 +198,7 @@ COLUMN_ORDER_DIFFERS: Final = _define(
     "ColumnOrderDiffers",
     "a silo's table has the sample's columns in another order, so a script that reads by position would swap them",
     "put that file's columns into the sample's order, or list them in spec.data.features, and select them by "
-    "script.data().features",
+    "script.data().features, or for a DataFrame with script.data().select_features(table)",
 )
 SCALER_DIFFERS: Final = _define(
     "ScalerDiffers",
