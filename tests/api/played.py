@@ -15,6 +15,7 @@ from typing import Any
 from umbel_cluster.api import Api
 from umbel_cluster.rest import UMBEL
 
+from umbel import __version__
 from umbel.server.endpoints import serve_admin
 from umbel.wire.credentials import Credentials
 from umbel.wire.pki import operator_id
@@ -103,7 +104,7 @@ class Played:
         said = {"reason": "", "message": "", "history": history, "metrics": {}, "model": model, "output": None}
         if self._queued:  # its rounds need every silo
             said["reason"] = "WaitingForQueuedSilos"
-        return {"uid": self._uid, "epoch": self._epoch, "phase": self._phase, **said}
+        return {"uid": self._uid, "epoch": self._epoch, "phase": self._phase, "version": __version__, **said}
 
     def set_members(self, silos: frozenset[str]) -> None:
         self.members = silos

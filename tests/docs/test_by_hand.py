@@ -102,7 +102,7 @@ def test_a_job_by_hand(machines: Machines) -> None:
     unused = {"preparing", "initial", "gains", "privacy"}  # this job has none of their settings
     unused |= {"handedOver", "warnings", "endWarnings"}  # and it is healthy, and has not ended
     unused |= {"queued", "paused", "devices"}  # it has no agents and no pool
-    assert told - unused == (status(machines, "observer") or {}).keys()
+    assert told - unused == (status(machines, "observer") or {}).keys() - {"editable"}  # compat(0.11)
 
     def complete() -> bool:
         return (status(machines, "observer") or {}).get("phase") == "Complete"
