@@ -52,7 +52,7 @@ def person() -> Iterator[Person]:
 
 def test_a_person_looks_round_in_the_training_of_one_silo_and_lets_it_go_on(run: Run, person: Person) -> None:
     run.start(JOB, "--silo", "silo-2", terminal=person.terminal)
-    assert "debugged.py(21)fit()" in person.read_until(PROMPT)
+    assert "debugged.py(19)fit()" in person.read_until(PROMPT)
     person.type("p ctx.silo, int(answer + 1)\n")
     assert "('silo-2', 43)" in person.read_until(PROMPT)
     person.type("c\n")
@@ -87,5 +87,5 @@ def test_a_script_has_the_debugger_too(run: Run, person: Person, keys: str, code
 def test_without_a_terminal_it_is_passed_over_with_a_line_that_names_the_option(run: Run) -> None:
     run.start(JOB).complete()
     said = run.said()
-    assert said.count("breakpoint() is ignored (debugged.py, line 21); to stop there: umbel run JOB --silo silo-") == 1
+    assert said.count("breakpoint() is ignored (debugged.py, line 19); to stop there: umbel run JOB --silo silo-") == 1
     assert "Pdb" not in said + "".join(run.client_log(f"silo-{n}") for n in (1, 2, 3))
