@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from umbel_operator.agent.confinement.probe import MountEntry, digest_value
 from umbel_operator.agent.confinement.probe_report import ProbeReport
+from umbel_operator.api import hidden_gpus
 
 # File systems that an engine makes anew for each container, unless it binds one of the machine's.
 VIRTUAL = ("proc", "sysfs", "cgroup", "cgroup2", "devpts", "mqueue", "tmpfs", "ramfs", "devtmpfs")
@@ -79,7 +80,8 @@ def find_added_variables(report: ProbeReport, outside: Outside) -> list[str] | N
     if outside.image_variables is None:
         return None
     of_image = {name: digest_value(value) for name, value in outside.image_variables.items()}
-    changed = (name for name, digest in report.digests.items() if digest != of_image.get(name))
+    hiding = (hidden_gpus.VARIABLE, digest_value(hidden_gpus.NO_GPUS))  # Umbel's own
+    changed = (name for name, digest in report.digests.items() - {hiding} if digest != of_image.get(name))
     return sorted(name for name in changed if name not in USUAL_VARIABLES)
 
 

@@ -110,6 +110,13 @@ def test_a_namespace_that_is_not_the_containers_own_is_listed(changes: dict[str,
     assert list(find_shared_namespaces(seen(**changes), Outside(namespaces=["net:[1]"]))) == shared
 
 
+@pytest.mark.parametrize(("value", "verdict"), [("void", "good"), ("all", "listed")])
+def test_the_variable_for_gpus_is_an_addition_unless_it_hides_them(value: str, verdict: str) -> None:
+    report = seen(digests={"NVIDIA_VISIBLE_DEVICES": probe.digest_value(value)})
+    findings = judge(report, PROMISES, leaked_variables=[], outside=Outside(image_variables={}))
+    assert [finding.verdict for finding in findings if finding.topic == ADDED] == [verdict]
+
+
 def test_the_table_names_all_that_a_job_could_see() -> None:
     report = seen(
         mounts=[("/data", "ext4", False), ("/mnt", "ext4", True)],
