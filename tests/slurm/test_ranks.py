@@ -15,10 +15,11 @@ from .user import SlurmUser
 pytestmark = pytest.mark.slurm
 
 ADDING = '''
-import os, time
+import gc, os, time
 from pathlib import Path
 import numpy as np
 import umbel
+from umbel.client.ranks.points import Points
 
 HERE = Path(__file__).parent
 
@@ -31,7 +32,7 @@ class Adding(umbel.Client):
 
     def fit(self, parameters, ctx):
         """Says at which step the rank is. The first does not end its fifth until it is told to stop or to go on."""
-        points = umbel.sdk.context.call_of(ctx).counter.is_time_up.__self__  # where this rank may stop
+        points = next((it for it in gc.get_objects() if type(it) is Points), None)  # where the first rank may stop
         for step in ctx.steps(range(1, 13)):
             (HERE / f"round-{ctx.round}.rank-{ctx.rank}").write_text(str(step))
             parameters["weight"] += self.sum_of_all(ctx, step)
