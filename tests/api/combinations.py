@@ -10,6 +10,7 @@ from api.specs import ANALYSIS, NOISE
 from manifests import silo_entries
 
 from umbel.manifest import strategies
+from umbel.manifest.migration import ADAPTIVE_RATES
 
 SILO = {"name": "a", "dataset": "d"}
 SELECTOR = {"matchLabels": {"a": "b"}, "dataset": "d"}
@@ -58,6 +59,12 @@ def rounded(kind: str, **settings: Any) -> dict[str, Any]:
 
 def column(**settings: Any) -> dict[str, Any]:
     return {"analysis": {"columns": {"a": settings}, "steps": [{"describe": {}}]}}
+
+
+def runnable(strategy: str) -> dict[str, Any]:
+    """Adds the rate that a new job needs. The CRD cannot require it, since it has to admit the last release's jobs."""
+    rate = {"serverLearningRate": 0.1} if strategy in ADAPTIVE_RATES else {}
+    return {"name": strategy, "parameters": rate}
 
 
 # The API server refuses these.
@@ -339,7 +346,7 @@ RANGED = [{"name": "accuracy", "min": 0, "max": 1, "better": "Higher"}]
 SETTINGS: list[dict[str, Any]] = [
     {},
     *KINDS.values(),
-    *({"strategy__name": name, "privacy__allowIndividualRelease": True} for name in strategies.STRATEGIES),
+    *({"strategy": runnable(name), "privacy__allowIndividualRelease": True} for name in strategies.STRATEGIES),
     *({f"rounds__{field}": number} for field in ("quorum", "updates") for number in range(2, 6)),
     *({"rounds__partialUpdates": how} for how in ("AsIs", "Rescale", "Refuse")),
     *({"strategy__weighting": how} for how in ("Examples", "Uniform")),

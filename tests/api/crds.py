@@ -70,7 +70,7 @@ def hold_same_words(data: dict[str, Any], answer: Answer) -> None:
     """The API server names every fault of a field, and the runtime the first. A simulation can do more than real silos,
     and needs a population in place of a selector or a pool."""
     real, cluster = refusals(data), words(answer)
-    assert set(real) <= set(cluster)
+    assert set(real) <= set(cluster), f"the runtime says {real}, but the API server {cluster}"
     assert {line.partition(":")[0] for line in real} == {line.partition(":")[0] for line in cluster}
     if data["spec"]["silos"]:
         assert set(refusals(data, lambda job: prepare(job, {}, {}))) <= set(real)

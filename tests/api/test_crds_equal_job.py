@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 import pytest
-from api.combinations import KINDS, SETTINGS
+from api.combinations import KINDS, SETTINGS, runnable
 from api.crds import applied, hold_same_words, job
 from api.resource_writer import Answer, ResourceWriter, resource_writer
 from api.specs import ANALYSIS, FIELDS, ODD, right, with_one_thing_wrong
@@ -103,7 +103,7 @@ def test_masks_noise_and_programs_go_with_the_same_settings(jobs: ResourceWriter
 @pytest.mark.parametrize("name", rules.STRATEGIES)
 def test_a_parameter_of_another_strategy_is_refused_in_the_same_words(jobs: ResourceWriter, name: str) -> None:
     foreign = {key: 1 for key in rules.OWNERS if key not in rules.STRATEGIES[name].parameters}
-    data = job(strategy={"name": name, "parameters": foreign})
+    data = job(strategy={"name": name, "parameters": runnable(name)["parameters"] | foreign})
     answer = jobs.create(data)
     assert len(answer.causes) >= len(foreign) > 0
     hold_same_words(data, answer)
