@@ -70,7 +70,7 @@ EXPERIMENTS := tests/reference/test_quality.py tests/unit/faults/test_weeks.py \
 SMOKE := tests/examples tests/script tests/test_suites.py
 ADAPTERS := tests/unit/frameworks tests/flower
 INSTALL := tests/charts tests/cluster/test_entrance.py
-PUBLISHING := tests/cluster/test_first_federation.py \
+PUBLISHING := tests/cluster/test_first_federation.py tests/cluster/test_upgrade_page.py \
               tests/cluster/test_demo.py tests/cluster/test_release.py tests/cluster/test_release_with_docker.py
 except = tests $(addprefix --ignore=,$(1))
 
@@ -180,7 +180,7 @@ test-cluster: system-programs .venv/.frameworks  ## jobs in pods, across two rea
 test-install: system-programs .venv/.frameworks  ## Helm install, upgrade and uninstall, and the entrance, on real nodes
 	$(SUDO) $(PYTEST) $(SUITE_install)
 
-test-demo: system-programs .venv/.frameworks  ## the demo, the tutorials, `make release` and `umbel build`
+test-demo: system-programs .venv/.frameworks  ## the demo, the tutorials, the upgrade page, `make release` and `umbel build`
 	$(SUDO) $(PYTEST) $(SUITE_demo)
 
 test-versions:  ## lint-elsewhere, test-lowest and test-newest

@@ -3,6 +3,8 @@
 import contextlib
 import shlex
 import shutil
+import sys
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -21,18 +23,25 @@ def buildah_options(folder: Path) -> list[str]:
     return ["--builder=buildah", *(f"--build-option={option}" for option in options)]
 
 
+def publish(registry: Registry, sources: Path = CHECKOUT) -> None:
+    """Runs `make release` in ``sources``, which need no virtual environment."""
+    with tempfile.TemporaryDirectory() as scratch:
+        options = buildah_options(Path(scratch))
+        options += [f"--base={base.REFERENCE}", f"--out={registry.folder}/dist", f"--source-url={SOURCE_URL}"]
+        variables = [f"REGISTRY={registry.host}/fl", f"OPTIONS={shlex.join(options)}"]
+        variables += [f"PY={sys.executable}", f"PYTHONPATH={sources}/runtime"]
+        registry.run("make", "-C", sources, "-o", ".venv/.run", "release", *variables)
+
+
 @contextlib.contextmanager
-def published(folder: Path) -> Iterator[Registry]:
+def published(folder: Path, sources: Path = CHECKOUT) -> Iterator[Registry]:
     """Yields a registry with a release below /fl, to which the user is logged in. The wheels are in ``folder/dist``."""
     images.client()  # so that the builder has the base image
-    options = buildah_options(folder)
-    options += [f"--base={base.REFERENCE}", f"--out={folder}/dist", f"--source-url={SOURCE_URL}"]
     with running(folder) as registry:
         for login in (("buildah", "login"), ("helm", "registry", "login")):
             registry.run(*login, f"--username={USER}", f"--password={PASSWORD}", registry.host)
         try:
-            variables = f"REGISTRY={registry.host}/fl", f"OPTIONS={shlex.join(options)}"
-            registry.run("make", "-C", CHECKOUT, "-o", ".venv/.run", "release", *variables)
+            publish(registry, sources)
             yield registry
         finally:
             names = registry.run("buildah", "images", "--format={{.Name}}:{{.Tag}}").split()

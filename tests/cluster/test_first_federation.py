@@ -7,17 +7,11 @@ in this machine's network, to reach its index.
 """
 
 import contextlib
-import json
-import os
 import re
 import shutil
-import subprocess
-import sys
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
 from pathlib import Path
 
-import engines
 import numpy as np
 import pytest
 import yaml
@@ -25,11 +19,9 @@ from clusters import running
 from local_runs import run_locally
 from process.harness import wait_for
 from safetensors.numpy import load_file
-from umbel_cluster import pip
 from umbel_cluster.cluster import Cluster
-from umbel_cluster.tools import installed
-from user_systemd import user_systemd
 
+from .people import PATIENCE, Terminal, assign_address, hospital, hub_machine, network_beside, write_rows
 from .registry import Registry
 from .two_clusters import ROOT
 
@@ -37,9 +29,7 @@ pytestmark = pytest.mark.cluster
 
 PAGE = (ROOT / "docs/first-federation.md").read_text("utf-8")
 HOSPITALS = ("hospital-a", "hospital-b", "hospital-c")
-ADDRESS = "203.0.113.7"
 JOB = "/apis/umbel.dev/v1alpha1/namespaces/default/federatedjobs/study"
-PATIENCE = 900.0
 SCRIPT = """\
 import sys
 
@@ -57,34 +47,6 @@ for _ in script.rounds(range(3), model, examples=len(rows)):
 """
 
 
-@dataclass(frozen=True)
-class Terminal:
-    """A person's shell. ``prefix``: enters that person's namespaces, and becomes that user."""
-
-    folder: Path
-    prefix: Sequence[str]
-    variables: Mapping[str, str]
-
-    def command(self, line: str) -> list[str]:
-        variables = [f"{name}={value}" for name, value in self.variables.items()]
-        return [*self.prefix, "env", f"--chdir={self.folder}", *variables, "bash", "-ec", line]
-
-    def type(self, line: str) -> str:
-        done = subprocess.run(self.command(line), input="", capture_output=True, text=True, timeout=PATIENCE)
-        assert done.returncode == 0, f"$ {line}\n{done.stdout}{done.stderr}"
-        return done.stdout
-
-    @contextlib.contextmanager
-    def meanwhile(self, line: str) -> Iterator[subprocess.Popen[bytes]]:
-        """Types a command that waits for something, which the block does. Then awaits its success."""
-        with subprocess.Popen(self.command(line), stdin=subprocess.DEVNULL) as process:
-            try:
-                yield process
-                assert process.wait(PATIENCE) == 0, line
-            finally:
-                process.kill()
-
-
 @pytest.fixture
 def stack() -> Iterator[contextlib.ExitStack]:
     with contextlib.ExitStack() as made:
@@ -95,57 +57,6 @@ def stack() -> Iterator[contextlib.ExitStack]:
 def release(released: Registry) -> Registry:
     """A registry without a password. Its folder has the wheels in `dist`."""
     return released.without_password()
-
-
-@contextlib.contextmanager
-def network_beside(node: Cluster, number: int) -> Iterator[str]:
-    """Yields nsenter's option for a new network namespace, which has a route to the load balancer and no other."""
-    there, here = f"198.51.100.{2 * number}", f"198.51.100.{2 * number + 1}"
-    hold = ["unshare", "--net", "sh", "-c", "echo; exec cat"]
-    with subprocess.Popen(hold, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
-        assert holder.stdout is not None
-        holder.stdout.readline()
-        option, ip = f"--net=/proc/{holder.pid}/ns/net", [installed("ip"), "-batch", "-"]
-        at_hub = f"link add h{number} type veth peer name hub netns {holder.pid}\n"
-        at_hub += f"address add {there}/31 dev h{number}\nlink set h{number} up\n"
-        subprocess.run(node.inside(ip), input=at_hub, text=True, check=True)
-        inside = f"link set lo up\naddress add {here}/31 dev hub\nlink set hub up\nroute add {ADDRESS} via {there}\n"
-        subprocess.run(["nsenter", option, *ip], input=inside, text=True, check=True)
-        yield option
-
-
-@contextlib.contextmanager
-def hospital(home: Path, release: Registry, network: str, rows: Path, install: str) -> Iterator[Terminal]:
-    """Yields the terminal of a hospital's administrator, who has typed the command ``install``."""
-    shutil.copytree(release.folder / "dist", home / "wheels")
-    shutil.copy(ROOT / ".venv/bin/uv", home)
-    (home / "python3").symlink_to(Path(sys.executable).resolve())  # or uv would download one
-    (trusted := home / ".config/containers/certs.d" / release.host).mkdir(parents=True)
-    shutil.copy(release.folder / "trusted/crt", trusted / "ca.crt")
-    with engines.rootless_podman(home) as (_, user), release.served_by(["nsenter", network], home.name):
-        for folder in ("/run", "/srv"):
-            subprocess.run([*user.as_root, "mount", "--types=tmpfs", "--options=mode=755", "tmpfs", folder], check=True)
-        subprocess.run([*user.as_root, "install", "--mode=644", rows, "/srv/rows.csv"], check=True)
-        path = f"{home}/.local/bin:{home}:/usr/bin:/bin"
-        variables = {"PATH": path, "REGISTRY": f"{release.host}/fl", "WHEELS": f"{home}/wheels"}
-        index = {"UV_DEFAULT_INDEX": url} if (url := pip.configured().get("index-url")) else {}
-        Terminal(home, user.prefix, variables | index | {"UV_CACHE_DIR": f"{home}/store/uv"}).type(install)
-        walled = replace(user, as_root=[*user.as_root, network])
-        with user_systemd(walled):
-            yield Terminal(home, walled.prefix, variables)
-
-
-def assign_address(node: Cluster, helm: subprocess.Popen[bytes]) -> None:
-    path = "/api/v1/namespaces/umbel-system/services/umbel-entrance"
-    wait_for(lambda: node.client.find(path) or helm.poll() is not None, "the entrance's Service", PATIENCE)
-    status = json.dumps({"status": {"loadBalancer": {"ingress": [{"ip": ADDRESS}]}}})
-    node.kubectl("patch", "service", "umbel-entrance", "-n", "umbel-system", "--subresource=status", "-p", status)
-
-
-def write_rows(path: Path, seed: int) -> Path:
-    x = np.random.default_rng(seed).normal(size=(20 + seed, 3))
-    np.savetxt(path, np.column_stack([x, x @ [1.0, -2.0, 0.5]]), delimiter=",")
-    return path
 
 
 def by_umbel_run(study: Path, rows: Mapping[str, Path]) -> Path:
@@ -166,14 +77,7 @@ def test_ten_commands_give_the_model_of_umbel_run(
     node = stack.enter_context(running("first"))
     let_kubelet_read_volumes(node)
     stack.enter_context(release.served_in(node))
-    subprocess.run([sys.executable, "-m", "venv", tmp_path / "venv"], check=True)
-    for builder in ("docker", "podman"):  # `umbel submit` would prefer this machine's own to buildah
-        (tmp_path / "venv/bin" / builder).symlink_to("/bin/false")
-    variables = {name: value for name, value in release.environment.items() if os.environ.get(name) != value}
-    variables |= {"PATH": f"{tmp_path}/venv/bin:{release.environment['PATH']}", "BUILDAH_ISOLATION": "chroot"}
-    variables |= {"REGISTRY": f"{release.host}/fl", "WHEELS": f"{release.folder}/dist"}
-    Terminal(tmp_path, (), variables).type(pip_install)
-    hub = Terminal(tmp_path, node.inside([]), variables | {"KUBECONFIG": str(node.kubeconfig_inside)})
+    hub = hub_machine(tmp_path, release, node, pip_install)
     with hub.meanwhile(helm_install) as helm:
         assign_address(node, helm)
     assert "the entrance, from this machine: good" in hub.type(check)
