@@ -122,5 +122,9 @@ def _walk(root: str) -> Iterator[_DatasetEntry]:
 
 
 def _hash_file(path: str) -> str:
-    with open(path, "rb") as file:
-        return hashlib.file_digest(file, "sha256").hexdigest()
+    """`hashlib.file_digest` clears a new buffer for each file, which takes longer than hashing a small image."""
+    digest = hashlib.sha256()
+    with open(path, "rb", buffering=0) as file:
+        while block := file.read(1 << 18):
+            digest.update(block)
+    return digest.hexdigest()
