@@ -34,8 +34,11 @@ def spoil(dataset: Path, code: str) -> None:
 
 @contextlib.contextmanager
 def hold(dataset: Path, place: str) -> Iterator[Callable[[], None]]:
-    """Holds the silo back at this place of its code, with no time limit. Yields a function that releases it early."""
-    file = dataset / f"hold-{place}"
+    """Holds the silo back at this place of its code, with no time limit. Yields a function that releases it early.
+
+    The data digest skips names that begin with two dots, so the job does not warn of changed data.
+    """
+    file = dataset / f"..hold-{place}"
     file.touch()
     try:
         yield file.unlink

@@ -127,7 +127,7 @@ def test_silos_whose_allocations_never_overlap_train_the_model_of_a_local_run(
         expected = local.ending()
     assert expected.outcome == "Complete"
 
-    hold = hub.data / PREEMPTED / "hold-2"
+    hold = hub.data / PREEMPTED / "..hold-2"
     hold.touch()
     limits = TimeLimits(center, hub)
     manifest = make_manifest()
@@ -164,7 +164,7 @@ def test_silos_whose_allocations_never_overlap_train_the_model_of_a_local_run(
 def test_an_epoch_that_never_fits_stops_using_the_allocation(hub: HubWithAgents, center: Center) -> None:
     """Slurm itself enforces this time limit."""
     with agents(hub, center, {"alpine": "fl"}, timeLimitSeconds=60, termSeconds=1):
-        (hub.data / "alpine/hold-1").touch()
+        (hub.data / "alpine/..hold-1").touch()
         manifest = make_manifest(hub.silos)
         manifest["spec"]["privacy"] = {"minCohort": 1, "allowSmallCohort": True}
         manifest["spec"]["rounds"]["timeoutSeconds"] = 600

@@ -28,7 +28,7 @@ def reach(folder, place):
     """Opens the file by which a test can hold this silo back, or waits while another one exists."""
     if Path(folder, place).exists():
         Path(folder, place).read_bytes()
-    while Path(folder, f"hold-{place}").exists():
+    while Path(folder, f"..hold-{place}").exists():
         time.sleep(0.1)
 
 

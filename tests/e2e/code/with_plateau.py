@@ -17,7 +17,7 @@ schedule = {"rate": 0.1}
 for epoch in script.rounds(range(int(epochs)), model, examples=len(train), keep=[velocity, schedule]):
     for batch in script.steps(np.split(train, 2)):
         problem.step(model["line"], velocity, batch, schedule["rate"])
-        hold = Path(data, f"hold-{epoch + 1}")  # by which a test keeps this silo in the middle of a round
+        hold = Path(data, f"..hold-{epoch + 1}")  # by which a test keeps this silo in the middle of a round
         if hold.exists():
             print("the script is held")
         while hold.exists():

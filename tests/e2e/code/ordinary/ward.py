@@ -16,7 +16,7 @@ def load():
 
 
 def wait_if_held(place):
-    while (FOLDER / f"hold-{place}").exists():
+    while (FOLDER / f"..hold-{place}").exists():
         time.sleep(0.05)
 
 

@@ -14,7 +14,7 @@ ill = rows["ill"] == 1
 
 
 def wait_if_held(place):
-    while (FOLDER / f"hold-{place}").exists():
+    while (FOLDER / f"..hold-{place}").exists():
         time.sleep(0.05)
 
 
