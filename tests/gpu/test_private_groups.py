@@ -123,6 +123,16 @@ MODELS = {
 }
 
 
+def test_an_example_that_the_collator_makes_two_rows_is_not_grouped(gpu):
+    trainer = make_trainer(with_lora(llama()), gpu, TEXTS)
+    collate = trainer.data_collator
+    trainer.data_collator = lambda rows: collate(rows * 2 if rows[0]["input_ids"] == TEXTS[4] else rows)
+    total, rows = take_step(trainer, make_steps(trainer), [0, 2, 4])
+    assert rows.sizes == [1, 2]
+    expected = sum(clip_alone(trainer.model, TEXTS[index]) for index in (0, 2, 4))
+    assert (total - expected).norm() < 1e-4 * expected.norm()
+
+
 @pytest.mark.parametrize("name", MODELS)
 def test_groups_give_the_clipped_gradients_of_single_texts(gpu, name):
     texts = TEXTS if name == "BERT" else [*TEXTS, TOO_LONG]

@@ -14,6 +14,7 @@ from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.privacy.protection import Protection
 from umbel.client.protocol.running_task import RunningTask
 from umbel.client.work.user_code import UserCode
+from umbel.common.contracts.protocol_features import RULES_OF_0_12
 from umbel.privacy.terms import JobTerms, PrivacyFile
 from umbel.wire import umbel_pb2 as pb
 
@@ -81,6 +82,11 @@ async def test_code_that_can_evaluate_only_a_trained_model_passes(tmp_path: Path
 async def test_an_evaluation_that_also_fails_on_the_trained_model_fails(tmp_path: Path) -> None:
     with pytest.raises(CodeFault, match="ZeroDivisionError"):
         await declared(tmp_path, "pass", EVALUATES)
+
+
+async def test_only_a_script_is_probed(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(preflight.probe, "check_losses", lambda losses: 1 / 0)
+    assert await declared(tmp_path, 'parameters["w"] += 1', EVALUATES | {"features": [RULES_OF_0_12]}) == 20
 
 
 async def test_the_code_is_started_once_for_the_trial_and_once_for_the_job(tmp_path: Path) -> None:

@@ -59,6 +59,12 @@ def test_scores_in_separate_bins_give_the_exact_value(seed):
     )
 
 
+def test_a_right_detection_ranks_between_two_wrong_ones_with_its_score():
+    boxes = [[20, 20, 30, 30], BOX, [40, 40, 50, 50]]
+    tied = {"boxes": boxes, "labels": [0, 0, 0], "scores": [0.9] * 3}
+    assert metrics.mean_average_precision([TARGET], [tied], num_classes=1) == pytest.approx(1 / 2)
+
+
 @pytest.mark.parametrize("masks", ["", "Quorum"])
 @pytest.mark.parametrize("role", ["Train", "Evaluate"])
 def test_the_false_alarms_of_a_silo_without_objects_count_and_only_three_digits_are_published(masks, role):

@@ -19,6 +19,7 @@ from umbel.server.members.sessions import Sessions
 from umbel.server.programs.question_driver import QuestionDriver
 from umbel.server.telemetry.silo_table import SiloTable
 from umbel.server.telemetry.traffic import Traffic
+from umbel.wire import umbel_pb2 as pb
 
 
 def asking(connected: str = "abc", active: float = 0, **spec: Any) -> QuestionEngine:
@@ -119,6 +120,23 @@ async def test_a_small_question_takes_one_message_each_way() -> None:
         driver.take(channel.silo, 1, sent[-1].number, sent[-1].attempt, Answer.from_bytes(sent[-1].body))
     total = (await asked).total()
     assert (decode(total.form, total.words)["n"], len(sent), [len(it.queue) for it in channels]) == (21, 3, [0, 0, 0])
+
+
+async def test_a_repeated_question_gets_the_first_answer() -> None:
+    """Otherwise an answer that takes longer than one attempt would never arrive."""
+    answers, sent = iter(map(answer, (1, 2, 3))), []
+
+    async def answered(job: str, name: str, payload: bytes) -> Answer:
+        return next(answers)
+
+    async def send(message) -> None:
+        sent.append(message.answer.body)
+
+    replies = Replies(SimpleNamespace(answer=answered), object)
+    for number, attempt in ((1, 1), (1, 2), (2, 1)):
+        question = pb.Question(name="count", epoch=1, number=number, attempt=attempt)
+        await replies.reply(SimpleNamespace(send=send), "uid", question)
+    assert sent == [answer(value).to_bytes() for value in (1, 1, 2)]
 
 
 @pytest.mark.parametrize(("outcome", "blamed"), [("Complete", False), ("Failed", True)])
