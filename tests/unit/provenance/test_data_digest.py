@@ -26,6 +26,11 @@ def test_a_file_has_its_sha256(scans: Path) -> None:
     assert start_digest(scans / "ill" / "1.nii").result() == DataDigest(SHA256_OF_ABC, "content")
 
 
+def test_a_file_of_several_blocks_has_its_sha256(tmp_path: Path) -> None:
+    (file := tmp_path / "large").write_bytes(b"a" * 1_000_000)  # FIPS 180-2
+    assert digest_dataset(file).value == "sha256:cdc76e5c9914fb9281a1c7e284d73e67f1809a48a497200e046d39ccc7112cd0"
+
+
 def test_a_copy_in_another_place_has_the_same_digest(scans: Path) -> None:
     copy = shutil.copytree(scans, scans.with_name("copy"))
     os.utime(copy / "labels.csv", (0, 0))
