@@ -67,7 +67,7 @@ SLOW := tests/fuzz tests/neighbors tests/reference tests/wire tests/docs/test_st
         $(addprefix tests/unit/operator/,agent/snapshots hub/test_properties.py invariants)
 EXPERIMENTS := tests/reference/test_quality.py tests/unit/faults/test_weeks.py \
                tests/unit/simulation/test_outcomes.py tests/unit/simulation/test_science.py
-SMOKE := tests/examples tests/script tests/test_suites.py
+SMOKE := tests/examples tests/script tests/test_suites.py tests/unit/privacy/test_one_unit.py
 ADAPTERS := tests/unit/frameworks tests/flower
 INSTALL := tests/charts tests/cluster/test_entrance.py
 PUBLISHING := tests/cluster/test_first_federation.py tests/cluster/test_upgrade_page.py \
@@ -128,7 +128,7 @@ test-all:  ## the linters and every suite below; takes hours, and needs root
 test-slow: .venv/.test  ## NumPy reference, simulations, analyses, evaluations, privacy, fault injection and the protocol
 	$(PYTEST) $(PARALLEL) $(SUITE_slow)
 
-test-smoke: .venv/.frameworks  ## a few end-to-end PyTorch jobs
+test-smoke: .venv/.frameworks  ## a few end-to-end PyTorch jobs, and the privacy of one example under DP-SGD
 	$(PYTEST) $(PARALLEL) $(SUITE_smoke)
 
 test-released: .venv/.frameworks  ## compatibility with the stored state, public names, servers and clients of earlier releases

@@ -16,7 +16,7 @@ from .declared_losses import declared
 from .scoring_clients import loader, scoring
 from .scripts import DATA, Silo, mean, script
 
-pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("default")]
+pytestmark = [pytest.mark.frameworks, pytest.mark.essential, pytest.mark.filterwarnings("default")]
 
 
 @pytest.mark.parametrize("secret", [False, True])
@@ -146,19 +146,21 @@ def test_an_auc_that_its_bins_spoil_gets_a_notice():
         assert [it.text[:38] for it in found.remarks] == notices
 
 
+@pytest.mark.parametrize("round_", [1, 3], ids=["compared with batches", "only trained"])
+@pytest.mark.parametrize("is_global", [False, True], ids=["argument", "global"])
 @pytest.mark.parametrize("held", [lambda it: it[1], lambda it: it[0].requires_grad_(False) and it])
-def test_data_cannot_change_a_parameter_that_is_sent_but_not_trained(held):
+def test_data_cannot_change_a_parameter_that_is_sent_but_not_trained(held, is_global, round_):
     """Reading the last word shortens its vector, which would show that some row has that word."""
+    words = nn.Embedding.from_pretrained(torch.tensor([[0.5], [3.0]]), freeze=False, max_norm=1)
+    model = nn.Sequential(words, nn.Linear(1, 1))
 
-    def model():
-        words = nn.Embedding.from_pretrained(torch.tensor([[0.5], [3.0]]), freeze=False, max_norm=1)
-        return nn.Sequential(words, nn.Linear(1, 1))
+    def loss(module, word):
+        return (model if is_global else module)(word)
 
     rows = DataLoader(torch.tensor([0, 0, 0, 1]), 4)
-    silo = declared(model, lambda it, x: it(x), rows, lambda it: torch.optim.SGD(held(it).parameters(), 0.1))
-    silo.check()
+    silo = declared(lambda: model, loss, rows, lambda it: torch.optim.SGD(held(it).parameters(), 0.1))
     with pytest.raises(umbel.Unsupported, match=r"'0\.weight' changed outside .* `max_norm`"):
-        silo.fit()
+        silo.fit(round_=round_)
 
 
 @pytest.mark.parametrize("form", [list, np.array, torch.tensor])

@@ -90,8 +90,9 @@ class DeclaredTraining:
         )
 
     def compare_with_batches(self, ctx: Context) -> list[Remark]:
-        """Returns a remark if the loss of a batch does not follow from the losses of its examples."""
-        return compare_batch_and_example_losses(self._module, self._loss, self._loader, ctx)
+        """Returns a remark if the loss of a batch does not follow from those of its examples. Raises Unsupported."""
+        with self.guarded():  # the copy shares the frozen parameters, and the loss may hold the module itself
+            return compare_batch_and_example_losses(self._module, self._loss, self._loader, ctx)
 
     def report(self, round_: int) -> tuple[Remark, ...]:
         """Returns remarks about the round's gradients.
