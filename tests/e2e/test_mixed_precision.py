@@ -42,7 +42,7 @@ def hub(
 def test_a_killed_client_resumes_its_optimizer_scheduler_and_scaler(hub: HubWithAgents) -> None:
     privacy = {"minCohort": 2, "minExamples": 1}
     job = umbel.Job(script=SCRIPT, image=IMAGE, args=["{data}"], sample="sample", silos=list(SILOS), privacy=privacy)
-    marker = hub.data / "west/kill-2"
+    marker = hub.data / "west/..kill-2"
     with datasets.gate(marker) as is_reached:
         hub.apply(yaml.safe_load(job.yaml()))
         hub.until(lambda: is_reached() or hub.true_condition("Failed"), "the third epoch")

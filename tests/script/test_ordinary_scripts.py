@@ -80,7 +80,7 @@ class Project:
     def run_with_restart(
         self, how: Callable[..., umbel.Run] = umbel.simulate, epoch: int = 2, **spec: Any
     ) -> umbel.Run:
-        (marker := self.data["west"] / f"kill-{epoch}").touch()
+        (marker := self.data["west"] / f"..kill-{epoch}").touch()
         run = self.start(how, **spec)
         assert not marker.exists(), run.reason
         return run

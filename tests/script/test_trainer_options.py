@@ -60,7 +60,7 @@ OPTIONS = [
 
 def with_batches(study: Study, train: Callable[[], dict[str, Any]]) -> tuple[dict[str, Any], list[str]]:
     """Returns the model, and the batches that it was trained on."""
-    log = study.data["silo-1"] / "trained-rows"
+    log = study.data["silo-1"].with_suffix(".trained")
     log.unlink(missing_ok=True)
     return train(), log.read_text().splitlines()
 

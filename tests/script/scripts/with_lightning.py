@@ -35,7 +35,7 @@ class Regressor(pl.LightningModule):
 
     def training_step(self, batch):
         if self.training:
-            with (data / "trained-rows").open("a") as log:
+            with data.with_suffix(".trained").open("a") as log:
                 print(*batch[:, 0].tolist(), file=log)
         return (self.head(self.backbone(batch[:, :3])) - batch[:, 3:]).square().mean()
 

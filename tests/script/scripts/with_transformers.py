@@ -27,7 +27,7 @@ class Regressor(torch.nn.Module):
             grows = "grows" in features and len(rates) >= 3  # as a later epoch with longer texts does
             if len(x) > 6 and ("small-gpu" in features or grows):
                 raise torch.OutOfMemoryError("CUDA out of memory. This stands in for a GPU.")
-            with (data / "trained-rows").open("a") as log:
+            with data.with_suffix(".trained").open("a") as log:
                 print(*x[:, 0].tolist(), file=log)
         return {"loss": (self.layers(x) - labels).square().mean()}
 
