@@ -140,6 +140,7 @@ class PlayedSilo:
         return [value]
 
     def send(self, message: Any) -> None:
+        self.last_message = message
         if isinstance(message, TopReached):
             self.resumed = Checkpoint(message.folder, at_top=True)
         elif isinstance(message, Remark):

@@ -117,6 +117,29 @@ def test_the_last_model_is_reported_as_usual(tmp_path: Path, ending: Ending) -> 
     assert silo.validations[-1].metrics == {"test_loss": 4}
 
 
+def take_step(module: torch.nn.Module) -> torch.nn.Module:
+    module(torch.ones(1)).backward()
+    torch.optim.SGD(module.parameters(), lr=0.5).step()
+    return module
+
+
+@pytest.mark.parametrize(
+    ("ending", "reports", "warns"),
+    [
+        (lambda model, copies: [take_step(copies[4])], False, False),
+        (lambda model, copies: [take_step(copies[4])], True, True),
+        (lambda model, copies: [take_step(copies[4]), copies[2]], False, True),
+        (lambda model, copies: [fine_tune(copies[4])], False, True),
+    ],
+    ids=["fine-tuned", "and reported", "beside an earlier model", "unknown weights"],
+)
+def test_the_job_warns_of_a_copy_unless_it_is_only_a_local_fine_tuning(
+    tmp_path: Path, ending: Ending, reports: bool, warns: bool
+) -> None:
+    silo, _ = play(tmp_path, ending, reports=reports)
+    assert (silo.model["0.weight"].item(), silo.last_message.late_report) == (4, warns)
+
+
 def test_a_copy_does_not_replace_the_model_that_the_script_has_loaded(tmp_path: Path) -> None:
     silo, _ = play(tmp_path, lambda model, copies: [model.load_state_dict(copies[2].state_dict()) and copies[1]])
     assert silo.model["0.weight"].item() == 2

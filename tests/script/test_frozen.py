@@ -29,10 +29,6 @@ class EndingSilo(PlayedSilo):
         self.run = script._run
         super().answer(*args, **kwargs)
 
-    def send(self, message: Any) -> None:
-        self.last_message = message
-        super().send(message)
-
     def play_to_end(self, study: Study, features: str) -> None:
         self.play(study, "backbone", features)
         assert self.run is not None

@@ -175,8 +175,9 @@ class EndingRun(ScriptRun):
                 is_jobs_model = False
             elif others:
                 is_jobs_model = not earlier and (has_module_run or len(others) < len(copies))
-            # The script may take a copy for its result, which the job cannot follow.
-            self._has_unsent_work |= not (is_jobs_model or has_module_run) and self._may_replace_module()
+            # The script may take a copy for its result, which the job cannot follow. A fine-tuned one stays local.
+            is_accounted_for = is_jobs_model or has_module_run or (self._copies.has_fine_tuned and not earlier)
+            self._has_unsent_work |= not is_accounted_for and self._may_replace_module()
         self._has_run_jobs_model = self._client.gather(is_jobs_model)[0]
         return self._has_run_jobs_model
 

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 import torch
 from torch.nn.modules.module import register_module_forward_pre_hook
+from torch.optim.optimizer import register_optimizer_step_post_hook
 
 from umbel.script.torch_weights import TorchWeights
 from umbel.script.weights import Weights
@@ -37,7 +38,11 @@ class ModulesRun(NamedTuple):
 
 
 class EvaluatedCopies:
-    """Watches all modules, until it is closed."""
+    """Watches all modules, until it is closed.
+
+    Attributes:
+        has_fine_tuned: An optimizer has taken a step since the loop.
+    """
 
     def __init__(self, weights: Weights) -> None:
         assert isinstance(weights, TorchWeights)
@@ -52,9 +57,14 @@ class EvaluatedCopies:
         warnings.filterwarnings("ignore", r"Using .torch.compile\(module\). when there are global hooks")
         self._hook = register_module_forward_pre_hook(self._note_call)
         self._wrappers = contextlib.ExitStack()
+        self.has_fine_tuned = False
+        self._wrappers.enter_context(register_optimizer_step_post_hook(self._note_step))
         self._wrappers.enter_context(observe_calls(torch.export, "export", around=self._without_hook))
         # The hook cannot see a module that is compiled in place.
         self._wrappers.enter_context(observe_calls(torch.nn.Module, "compile", before=self._note_call))
+
+    def _note_step(self, *_: Any) -> None:
+        self.has_fine_tuned = True
 
     def _note_call(self, module: torch.nn.Module, *_: Any, **__: Any) -> None:
         self.note(module)
