@@ -230,6 +230,8 @@ def test_tensors_come_back_as_they_were(tmp_path: Path, alone: Any) -> None:
     objects = KeptObjects([kept])
     objects.saver(LoopPosition(0, 0), alone, tmp_path)()
     objects.restore(tmp_path, alone)
+    # torch lists each unpickled sparse tensor, and would warn of it at another test's `torch.load`.
+    torch._utils._validate_loaded_sparse_tensors()
     torch.testing.assert_close(kept[:-1], tensors, rtol=0, atol=0)
     assert kept[0] is kept[-1] is not tensors[0]
     assert kept[0].stride() == tensors[0].stride()
