@@ -146,7 +146,7 @@ def test_an_auc_that_its_bins_spoil_gets_a_notice():
         assert [it.text[:38] for it in found.remarks] == notices
 
 
-@pytest.mark.parametrize("round_", [1, 3], ids=["compared with batches", "only trained"])
+@pytest.mark.parametrize("round_", [0, 1, 3], ids=["before the first round", "compared with batches", "only trained"])
 @pytest.mark.parametrize("is_global", [False, True], ids=["argument", "global"])
 @pytest.mark.parametrize("held", [lambda it: it[1], lambda it: it[0].requires_grad_(False) and it])
 def test_data_cannot_change_a_parameter_that_is_sent_but_not_trained(held, is_global, round_):
@@ -160,7 +160,7 @@ def test_data_cannot_change_a_parameter_that_is_sent_but_not_trained(held, is_gl
     rows = DataLoader(torch.tensor([0, 0, 0, 1]), 4)
     silo = declared(lambda: model, loss, rows, lambda it: torch.optim.SGD(held(it).parameters(), 0.1))
     with pytest.raises(umbel.Unsupported, match=r"'0\.weight' changed outside .* `max_norm`"):
-        silo.fit(round_=round_)
+        silo.fit(round_=round_) if round_ else silo.check()
 
 
 @pytest.mark.parametrize("form", [list, np.array, torch.tensor])
