@@ -123,6 +123,13 @@ def take_step(module: torch.nn.Module) -> torch.nn.Module:
     return module
 
 
+def fit_temperature(module: torch.nn.Module) -> torch.nn.Module:
+    temperature = torch.ones(1, requires_grad=True)
+    (module(torch.ones(1)).detach() / temperature).backward()
+    torch.optim.SGD([temperature], lr=0.5).step()
+    return module
+
+
 @pytest.mark.parametrize(
     ("ending", "reports", "warns"),
     [
@@ -130,8 +137,10 @@ def take_step(module: torch.nn.Module) -> torch.nn.Module:
         (lambda model, copies: [take_step(copies[4])], True, True),
         (lambda model, copies: [take_step(copies[4]), copies[2]], False, True),
         (lambda model, copies: [fine_tune(copies[4])], False, True),
+        (lambda model, copies: [fit_temperature(fine_tune(copies[4]))], False, True),
+        (lambda model, copies: [take_step(copies[4][0])], False, False),
     ],
-    ids=["fine-tuned", "and reported", "beside an earlier model", "unknown weights"],
+    ids=["fine-tuned", "and reported", "beside an earlier model", "unknown weights", "calibrated", "only its layer"],
 )
 def test_the_job_warns_of_a_copy_unless_it_is_only_a_local_fine_tuning(
     tmp_path: Path, ending: Ending, reports: bool, warns: bool

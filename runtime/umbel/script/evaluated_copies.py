@@ -41,7 +41,7 @@ class EvaluatedCopies:
     """Watches all modules, until it is closed.
 
     Attributes:
-        has_fine_tuned: An optimizer has taken a step since the loop.
+        has_fine_tuned: An optimizer has trained a layer that has run since the loop, and may be part of a copy.
     """
 
     def __init__(self, weights: Weights) -> None:
@@ -63,8 +63,10 @@ class EvaluatedCopies:
         # The hook cannot see a module that is compiled in place.
         self._wrappers.enter_context(observe_calls(torch.nn.Module, "compile", before=self._note_call))
 
-    def _note_step(self, *_: Any) -> None:
-        self.has_fine_tuned = True
+    def _note_step(self, optimizer: torch.optim.Optimizer, *_: Any) -> None:
+        if not self.has_fine_tuned:
+            trained = {parameter for group in optimizer.param_groups for parameter in group["params"]}
+            self.has_fine_tuned = any(not trained.isdisjoint(part.parameters()) for part in self._seen.values())
 
     def _note_call(self, module: torch.nn.Module, *_: Any, **__: Any) -> None:
         self.note(module)
