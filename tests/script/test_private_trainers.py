@@ -339,6 +339,38 @@ def test_a_callback_cannot_put_data_into_the_weights(tmp_path: Path) -> None:
     assert not silo.updates
 
 
+class Words(Line):
+    """Reading the last word shortens its vector, which would show that some row has that word."""
+
+    def __init__(self, *, is_trained: bool) -> None:
+        super().__init__()
+        self.words = torch.nn.Parameter(torch.tensor([[0.5, 0, 0], [3, 0, 0]]), requires_grad=is_trained)
+
+    def forward(self, x: torch.Tensor, labels: torch.Tensor) -> dict[str, torch.Tensor]:
+        return super().forward(torch.nn.functional.embedding(x, self.words, max_norm=1), labels)
+
+
+@pytest.mark.essential
+@pytest.mark.parametrize("by_callback", [False, True], ids=["frozen before attach", "frozen by a callback"])
+def test_data_cannot_change_a_frozen_weight_that_is_sent(tmp_path: Path, by_callback: bool) -> None:
+    class Freeze(TrainerCallback):
+        def on_train_begin(self, *_: Any, model: Any, **__: Any) -> None:
+            model.words.requires_grad_(False)
+
+    def make(word: int) -> Any:
+        rows = [{"x": it, "labels": 1.0} for it in (0, 0, 0, word)]  # each step samples all four
+        given = {"model": Words(is_trained=by_callback), "train_dataset": rows, "eval_dataset": rows[:2]}
+        return line_trainer(given=given | {"callbacks": [Freeze()]})
+
+    silo = PrivateSilo(tmp_path / "unchanged")
+    silo.run(lambda: make(0))
+    assert [model["words"][1, 0] for model in silo.models] == [3, 3, 3]
+    silo = PrivateSilo(tmp_path / "changed")
+    with pytest.raises(Unsupported, match="'words' changed outside an optimizer's step"):
+        silo.run(lambda: make(1))
+    assert not silo.updates
+
+
 class Stream(torch.utils.data.IterableDataset):
     def __iter__(self) -> Any:
         return iter(ROWS)

@@ -154,6 +154,12 @@ class TorchWeights(Weights):
         tensors = self._find_tensors() | self._received
         return b"".join(take_checksums([self._copy_if_resizable(name, tensors[name]) for name in self._dtypes]))
 
+    def take_untrained_checksums(self) -> dict[str, bytes]:
+        tensors = self._find_tensors()
+        buffers = self.description.buffers
+        names = [name for name in self._dtypes if name not in buffers and not tensors[name].requires_grad]
+        return dict(zip(names, take_checksums([tensors[name] for name in names]), strict=True))
+
     def describe_copy(self, module: torch.nn.Module) -> TorchWeights | None:
         """Returns the same weights of another module, or None if that has other tensors."""
         tensors = unwrapped_state_dict(module)

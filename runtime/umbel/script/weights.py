@@ -73,6 +73,10 @@ class Weights(ABC):
         """Only a framework that has frozen weights needs this."""
         raise NotImplementedError
 
+    def take_untrained_checksums(self) -> dict[str, bytes]:
+        """Returns a checksum for each parameter of the job's model that is frozen now. Only DP-SGD needs this."""
+        raise NotImplementedError
+
     def record_frozen(self) -> dict[str, str]:
         """Returns the digests of the frozen weights, and remembers them for `check_frozen`. Call it before `set`."""
         digests = {name: frozen.digest(array) for name, array in self.get(self.description.frozen)}

@@ -163,6 +163,25 @@ def test_data_cannot_change_a_parameter_that_is_sent_but_not_trained(held, is_gl
         silo.fit(round_=round_) if round_ else silo.check()
 
 
+def test_data_cannot_change_a_parameter_while_the_optimizer_is_made():
+    def model():
+        words = nn.Embedding.from_pretrained(torch.tensor([[0.5], [3.0]]), freeze=False, max_norm=1)
+        return nn.Sequential(words, nn.Linear(1, 1))
+
+    def make_silo(word):
+        rows = DataLoader(torch.tensor([0, 0, 0, word]), 4)
+
+        def optimizer(module):
+            module.double()(next(iter(rows)))  # as if to check the shapes
+            return torch.optim.SGD(module[1].parameters(), 0.1)
+
+        return declared(model, lambda module, x: module(x), rows, optimizer)
+
+    assert make_silo(0).fit()["0.weight"][1] == 3
+    with pytest.raises(umbel.Unsupported, match=r"'0\.weight' changed outside"):
+        make_silo(1).fit()
+
+
 @pytest.mark.parametrize("form", [list, np.array, torch.tensor])
 def test_a_held_out_row_counts_once_although_a_batch_sampler_repeats_it(form):
     held_out = DataLoader(TensorDataset(SCORES, LABELS), batch_sampler=[form([0, 5]), form([1, 5]), form([2, 5])])

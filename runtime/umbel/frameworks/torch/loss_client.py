@@ -189,7 +189,8 @@ class LossClient(TorchAdapter):
         self, training: DeclaredTraining, module: torch.nn.Module, ctx: Context
     ) -> torch.optim.Optimizer:
         """Has to precede any call of the loss, because the user's function may move the module to its device."""
-        optimizer = build(partial(self._make_optimizer, module), ctx)
+        with training.unchanged():
+            optimizer = build(partial(self._make_optimizer, module), ctx)
         if not isinstance(optimizer, torch.optim.Optimizer):
             raise refusals.refusal(refusals.NO_OPTIMIZER, type(optimizer).__name__)
         training.restrict_to(optimizer)

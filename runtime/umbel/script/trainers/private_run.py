@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from umbel.common.contracts import failure_codes
+from umbel.frameworks.common import dp_sgd_refusals as refusals
 from umbel.script.checkpoint import DIGESTS, SUCCESSOR, new_folder, writing
 from umbel.script.checkpoint_tensors import DIGEST
 from umbel.script.ending import FinalWeights
@@ -55,6 +56,7 @@ class PrivateRun(TrainerRun):
     is_private = True
     noisy_steps: NoisySteps  # the trainer's module sets it before the start
     _has_end_checkpoint = False  # of the open round
+    _untrained: Mapping[str, bytes] = {}  # checksums of the weights that the open round sends, but does not train
 
     @property
     def privacy(self) -> ScriptPrivacy:
@@ -94,7 +96,15 @@ class PrivateRun(TrainerRun):
         super().begin_round(planned, save)
         self._has_end_checkpoint = False
         if self._round is not None and self._round.work is Work.COUNTS:
+            self._untrained = self._model.weights.take_untrained_checksums()
             self.noisy_steps.begin_round(self._round.number, planned)
+
+    def _check_untrained(self) -> None:
+        """These weights get no noise. The guard of the steps leaves them out, since it would have to copy them."""
+        checksums = self._model.weights.take_untrained_checksums()
+        for name, expected in self._untrained.items():
+            if checksums.get(name) != expected:
+                raise refusals.refusal(refusals.CHANGED, repr(name))
 
     def _pause(self, current: ScriptRound) -> None:
         """Lets the steps go on past the deadline."""
@@ -122,6 +132,7 @@ class PrivateRun(TrainerRun):
     def _answer_training(self, trained: Trained, save: Callable[[], None]) -> int:
         if self._stage is not Stage.CLOSED:
             multiplier = self.noisy_steps.confirm_round()
+            self._check_untrained()
         elif self._has_global_model():
             multiplier = math.inf  # no row was read for these weights
         else:

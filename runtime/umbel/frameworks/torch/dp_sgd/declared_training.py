@@ -113,6 +113,14 @@ class DeclaredTraining:
             self._gradients.add(first, self._gradients.zeros())
             return self._gradients.describe_path(first)
 
+    @contextlib.contextmanager
+    def unchanged(self) -> Iterator[None]:
+        """Under DP-SGD, raises Unsupported if the block changes the module's values. It may move or cast them."""
+        guard = None if self.noise is None else ModuleGuard(self._module, self._trainable)
+        yield
+        if guard is not None:
+            guard.check()
+
     def restrict_to(self, optimizer: torch.optim.Optimizer) -> None:
         """Freezes the parameters that the round's optimizer does not train.
 
