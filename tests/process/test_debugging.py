@@ -3,11 +3,14 @@
 import os
 import pty
 import select
+import signal
 import termios
 import time
 from collections.abc import Iterator
 
 import pytest
+
+from umbel.client.scripts.start import EXIT_SIGNAL
 
 from .harness import PATIENCE, Run, looping, manifest
 
@@ -82,6 +85,19 @@ def test_a_script_has_the_debugger_too(run: Run, person: Person, keys: str, code
     person.type(keys)
     assert "Traceback" not in person.read_until("Stopped. Continue" if code else "Complete: 2 rounds")
     assert run.wait() == code
+
+
+def test_ctrl_c_and_the_silos_stop_may_reach_the_debugger_together(run: Run, person: Person) -> None:
+    run.start(looping("2", "1"), "--silo", "silo-2", terminal=person.terminal)
+    person.read_until(PROMPT)
+    person.type("import os; os.getpid()\n")
+    script = int(person.read_until(PROMPT).split()[-1])
+    os.kill(script, signal.SIGSTOP)
+    os.killpg(os.tcgetpgrp(person.end), signal.SIGINT)  # as Ctrl-C does, but it is pending when the call returns
+    os.kill(script, EXIT_SIGNAL)
+    os.kill(script, signal.SIGCONT)
+    assert "Traceback" not in person.read_until("Stopped. Continue")
+    assert run.wait() == 130
 
 
 def test_without_a_terminal_it_is_passed_over_with_a_line_that_names_the_option(run: Run) -> None:

@@ -108,6 +108,9 @@ def _run_script() -> int:
     except SiloStopping, KeyboardInterrupt:
         raise
     except BaseException as error:
+        # If Ctrl-C and the silo's signal reach `input` together, CPython wraps the interrupt in a SystemError.
+        if isinstance(error, SystemError) and isinstance(error.__cause__, KeyboardInterrupt):
+            return exit_codes.INTERRUPTED
         if not isinstance(error, SystemExit) or error.code:
             _end_after_error(error, silo, os.path.basename(file))
             return 1
