@@ -72,7 +72,7 @@ def secret_name(client: FederatedClient) -> str:
 
 def volume_name(client: FederatedClient) -> str:
     """The name contains the job's uid, so a new job of the same name never finds the state of the old one."""
-    return f"{client.name}-{client.job.uid[:8]}"
+    return f"{client.name}-{client.job.uid[:8]}".rstrip("-")  # the schema admits any DNS label as a uid
 
 
 def _metadata(client: FederatedClient, name: str, namespace: str) -> Object:

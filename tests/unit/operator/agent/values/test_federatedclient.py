@@ -11,7 +11,7 @@ from pathlib import Path, PurePosixPath
 from typing import Any
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from unit.crd_schemas import crd_nodes, schema
 from unit.operator.agent.bench import PROCESS, ROOT, SLURM
@@ -151,6 +151,7 @@ def pod_of(client: FederatedClient, site: SiteFile) -> tuple[list[str], dict[str
 
 
 @settings(max_examples=150)
+@example(("spec", "job", "uid"), "1111111-1")
 @given(st.sampled_from(PLACES), TEXTS)
 def test_no_field_can_break_out_of_its_argument(place: tuple[str, ...], text: str) -> None:
     try:
